@@ -126,17 +126,39 @@ impl Settings {
     /// Applies a patch to a copy. The error is for the operator. Blocks.
     pub(crate) fn candidate(&self, patch: &SettingsPatch) -> Result<Candidate, String> {
         let (base_version, stored) = self.stored().map_err(|error| error.to_string())?;
-        let mut sections = sections::patched(stored.clone(), &self.of_file(), patch)?;
+        let sections = sections::patched(stored.clone(), &self.of_file(), patch)?;
         let json = json!(sections).to_string();
         if json.len() > BYTES_MAX {
             return Err(format!("the settings and their files have more than {} KiB", BYTES_MAX >> 10));
         }
         let sealed =
             (sections != stored).then(|| self.sealer.seal(SEAL_PURPOSE, json.as_bytes())).transpose();
+        self.unpack(sections, base_version, sealed.map_err(|error| error.to_string())?)
+    }
+
+    /// The section `backups` with its credentials, to reach that storage after a change. Blocks.
+    pub(crate) fn seal_storage(&self) -> Option<String> {
+        let section = self.stored().ok()?.1.remove("backups").or_else(|| self.of_file().remove("backups"))?;
+        self.sealer.seal(SEAL_PURPOSE, json!({ "backups": section }).to_string().as_bytes()).ok()
+    }
+
+    /// The configuration with a result of [`Self::seal_storage`]. Blocks.
+    pub(crate) fn with_storage(&self, sealed_sections: &str) -> Result<Candidate, String> {
+        let stored =
+            StoredSettings { sealed_sections: Some(sealed_sections.to_owned()), ..StoredSettings::default() };
+        self.unpack(unseal(&stored, &self.sealer).map_err(|error| error.to_string())?, 0, None)
+    }
+
+    fn unpack(
+        &self,
+        mut sections: Sections,
+        base_version: u64,
+        sealed_sections: Option<String>,
+    ) -> Result<Candidate, String> {
         let mut candidate = Candidate {
             config: Config::clone(&self.file),
             base_version,
-            sealed_sections: sealed.map_err(|error| error.to_string())?,
+            sealed_sections,
             folder: self.data_dir.join(FOLDER).join(format!("new-{:08x}", rand::random::<u32>())),
         };
         write_files(&mut sections, &candidate.folder).map_err(|error| error.to_string())?;
@@ -223,11 +245,7 @@ pub(crate) fn with_sections(
     sections.extend(new);
     let sealed =
         sealer.seal(SEAL_PURPOSE, json!(sections).to_string().as_bytes()).map_err(io::Error::other)?;
-    Ok(StoredSettings {
-        version: stored.version + 1,
-        storage_changes: stored.storage_changes,
-        sealed_sections: Some(sealed),
-    })
+    Ok(StoredSettings { version: stored.version + 1, sealed_sections: Some(sealed), ..stored.clone() })
 }
 
 /// Writes the contents of files into `folder`, and puts their paths in their place. Returns these paths.

@@ -6,6 +6,7 @@ pub(crate) mod ca;
 pub(crate) mod catalog_export;
 pub(crate) mod certificates;
 pub(crate) mod dns_updates;
+pub(crate) mod former_buckets;
 pub(crate) mod jobs;
 pub(crate) mod publisher;
 pub(crate) mod reconciler;

@@ -137,7 +137,32 @@ def bad_input(address):
     atoll("platform set backups.s3.prefix=other --yes")
     refused("laptop", f"cd /share; atoll {restore_command(address)} --dry-run", "these backups are outdated")
     atoll("platform set backups.s3.prefix=atoll --yes")
+    change_storage(address)
     on("spare", "test ! -e /var/lib/atoll -a ! -e /etc/atoll")
+
+
+def change_storage(address):
+    """The platform leaves a bucket that is down, for one with a copy, and returns with a copy of that."""
+    def copy(source, target):
+        shutil.rmtree(folder / target, ignore_errors=True)
+        shutil.copytree(folder / source, folder / target)
+
+    def is_backed_up():
+        findings = json.loads(run("laptop", "atoll doctor -o json").stdout or "{}").get("findings", [])
+        return any((finding["check"], finding["severity"]) == ("control-backup", "ok") for finding in findings)
+
+    folder = rig.WORK / "inet/objects"
+    atoll("platform backup")
+    copy("acme", "second")
+    (folder / "acme").rename(folder / "away")
+    assert "keeps trying" in atoll("platform set backups.s3.bucket=second --yes 2>&1")
+    (folder / "away").rename(folder / "acme")
+    dry_run = f"cd /share; atoll {restore_command(address)} --dry-run"
+    wait_until("the first bucket is marked", 90, lambda: "these backups are outdated" in run("laptop", dry_run).stderr)
+    atoll("platform backup")
+    copy("second", "acme")
+    atoll("platform set backups.s3.bucket=acme --yes")
+    wait_until("control backs itself up unasked", 90, is_backed_up)
 
 
 def rehearse(address, writes):

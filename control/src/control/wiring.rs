@@ -213,6 +213,13 @@ impl Wiring {
         tasks.spawn_vital("control backup catalog", catalog.run(drain.clone()));
         let recovery = RecoveryLoop { store: store(), attached: attached(), context: api.context.clone() };
         tasks.spawn_vital("control recovery", recovery.run(drain.clone()));
+        if !is_rehearsal(&api.store) {
+            let (settings, present) = (Arc::clone(&api.settings), api.config.bucket_location());
+            tasks.spawn_vital(
+                "control's former buckets",
+                crate::tasks::former_buckets::run(store(), settings, present, drain.clone()),
+            );
+        }
         let metrics = BackupMetrics::new(&handles.metrics);
         if let Some(location) = api.config.bucket_location().filter(|_| !is_rehearsal(&api.store)) {
             let of_control = ControlBackupLoop {

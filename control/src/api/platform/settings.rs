@@ -62,22 +62,34 @@ pub(in crate::api) async fn update(
         [&*api.config, &candidate.config].map(|config| config.backups.as_ref().map(BackupsConfig::location));
     let moves_storage = sealed_sections.is_some() && before != after;
     let next = after.unwrap_or_else(|| "no storage".to_owned());
-    let needs_note = moves_storage && storage_move::check(&api, &next).await.map_err(conflict)?;
+    let needs_note = moves_storage
+        && storage_move::check(&api, &next, candidate.config.backups.as_ref()).await.map_err(conflict)?;
     // Control restarts as soon as the change is stored, and can't reach the former bucket then.
     let mut warnings = Vec::new();
     if needs_note {
-        warnings.extend(storage_move::announce(&api, Some(next)).await);
+        warnings.extend(storage_move::announce(&api, Some(next.clone())).await);
     }
+    let (settings, now_ms) = (Arc::clone(&api.settings), api.context().now_ms);
+    let unmarked =
+        if warnings.is_empty() { None } else { blocking(move || Ok(settings.seal_storage())).await? };
+    // A store that follows a note catches up with the changes that it has lost.
+    let noted_changes =
+        api.backups.as_ref().and_then(|storage| Some(storage.storage_move().as_ref()?.1.storage_changes));
     let result = change(&api, request.with_secret(), move |change| {
-        let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
+        let mut stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
         if stored.version != base_version {
             return Err(conflict("somebody has changed the settings meanwhile: try again".to_owned()));
         }
         let changed = sealed_sections.is_some();
         let version = base_version + u64::from(changed);
         if changed {
-            let storage_changes = stored.storage_changes + u64::from(moves_storage);
-            change.put(&StoredSettings { version, storage_changes, sealed_sections })?;
+            if let Some(sealed_storage) = unmarked {
+                stored.add_unmarked(sealed_storage, next, now_ms);
+            }
+            if moves_storage {
+                stored.storage_changes = stored.storage_changes.max(noted_changes.unwrap_or(0)) + 1;
+            }
+            change.put(&StoredSettings { version, sealed_sections, ..stored })?;
         }
         Ok((StatusCode::OK, SettingsChange { version, changed, warnings }))
     })
@@ -121,7 +133,7 @@ fn check_backups_stay(api: &Api, config: &Config) -> Result<(), Problem> {
     };
     Err(conflict(format!(
         "the existing backups ({count}) stay in {before}, from where Atoll can't restore them after this change: copy them to the \
-         new storage if you need them, and confirm with --yes"
+         new storage first if you need them, and confirm with --yes"
     )))
 }
 

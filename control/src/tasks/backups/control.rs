@@ -158,14 +158,23 @@ impl ControlBackupLoop {
                     generation,
                     renewed_ms: unix_ms(),
                     backup_ms,
+                    location: newer.map_or(&self.location, |lease| &lease.location).clone(),
                     ..Lease::default()
                 })
                 .await?;
             let Some(Lease { moved_to, .. }) = newer else { return Ok(lease.is_some()) };
+            if let Some(next) = moved_to.as_ref().filter(|_| age == StoreAge::BeforeMove) {
+                return Err(format!(
+                    "{next} has a newer state of the platform, as after a rollback of this server's disk. `atoll setup \
+                     --restore` on a fresh server returns to that. To go on here, first set that storage again with `atoll \
+                     platform set`. Only if it is gone for good, delete the object {} in the present bucket",
+                    self.repositories.lease_object()?
+                ));
+            }
             Err(format!(
                 "{} has a newer state of the platform, as after a rollback of this server's disk. `atoll setup --restore` \
                  on a fresh server returns to that, and `atoll platform backup` goes on without it",
-                moved_to.as_ref().unwrap_or(&self.location)
+                self.location
             ))
         };
         timeout(Lease::RENEW_INTERVAL, renewal)
@@ -179,7 +188,7 @@ impl ControlBackupLoop {
         let settings: StoredSettings = self.store.get(StoredSettings::TAIL).unwrap_or_default();
         let lease = lease.filter(|lease| before != StoreAge::Current && lease.generation == generation);
         let age = lease.map_or(StoreAge::Current, |lease| store_age(status, settings.storage_changes, lease));
-        // The lease's note keeps a recovery away from this bucket, until the operator goes on with it.
+        // The lease's note keeps a recovery away from this bucket, until the operator deletes it.
         match (before, age) {
             (StoreAge::Unknown, StoreAge::BeforeMove) => {
                 *self.repositories.storage_move() =
@@ -257,14 +266,18 @@ impl ControlBackupLoop {
     }
 }
 
-/// A store counts as current if it knows no backup of itself, or if somebody asks for its backup.
+/// A store counts as current if it knows no backup of itself, or if somebody asks for its backup. Not so in a bucket that
+/// the platform has left: a recovery from the next one would not learn of this bucket's later backups.
 fn store_age(status: &ControlBackups, storage_changes: u64, lease: &Lease) -> StoreAge {
     match () {
-        () if status.last_ms() == 0 || status.asked_ms > status.tried_ms => StoreAge::Current,
+        () if status.last_ms() == 0 => StoreAge::Current,
         () if lease.moved_after.is_some_and(|moment| moment.storage_changes >= storage_changes) => {
             StoreAge::BeforeMove
         }
-        () if lease.backup_ms > status.last_ms() => StoreAge::BeforeBackup,
+        () if status.asked_ms > status.tried_ms => StoreAge::Current,
+        () if lease.backup_ms > status.last_ms().max(status.former_ms(&lease.location)) => {
+            StoreAge::BeforeBackup
+        }
         () => StoreAge::Current,
     }
 }
@@ -292,6 +305,8 @@ mod tests {
             let ages =
                 [10, 20].map(|backup_ms| store_age(&status, 3, &Lease { backup_ms, ..Lease::default() }));
             assert_eq!(ages, [StoreAge::Current, StoreAge::BeforeBackup], "{location}");
+            let copy = Lease { backup_ms: 20, location: "away".to_owned(), ..Lease::default() };
+            assert_eq!(store_age(&status, 3, &copy), StoreAge::Current, "its own backups were copied here");
         }
     }
 
@@ -304,6 +319,7 @@ mod tests {
             ("the operator's choice", 10, 40, None, StoreAge::Current),
             ("a restore from a file", 0, 0, None, StoreAge::Current),
             ("a rollback to before a change of storage", 20, 0, Some(3), StoreAge::BeforeMove),
+            ("a choice in the bucket that was left", 20, 40, Some(3), StoreAge::BeforeMove),
             ("a return to this bucket", 20, 0, Some(1), StoreAge::Current),
         ] {
             let moved_after =

@@ -2,15 +2,21 @@
 
 use crate::api::Api;
 use crate::apps::recovery::generation;
+use crate::config::BackupsConfig;
 use crate::state::store::objects::StoredSettings;
-use crate::tasks::backups::{MoveMoment, StoreAge};
+use crate::tasks::backups::{MoveMoment, Repositories, StoreAge};
 use std::time::Duration;
 use tokio::time::timeout;
 
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Refuses a change of storage that would hide a newer state. Returns whether the present bucket needs a note.
-pub(super) async fn check(api: &Api, next: &str) -> Result<bool, String> {
+pub(super) async fn check(api: &Api, next: &str, config: Option<&BackupsConfig>) -> Result<bool, String> {
+    if let Some(config) = config.filter(|config| config.s3.is_some() && api.backups.is_some()) {
+        Repositories::open(config, &api.settings.data_dir)?
+            .check_not_replaced(generation(&api.store))
+            .await?;
+    }
     let Some((repositories, present)) = api.backups.as_ref().zip(api.config.bucket_location()) else {
         return Ok(false);
     };
@@ -36,7 +42,11 @@ fn needs_note(age: StoreAge, newest: &str, next: &str) -> Result<bool, String> {
             Err(format!("control has not compared its state with {newest} yet: try again in 30 s"))
         }
         StoreAge::BeforeMove if next == newest => Ok(false),
-        StoreAge::BeforeMove | StoreAge::BeforeBackup => Err(format!(
+        StoreAge::BeforeMove => Err(format!(
+            "this platform was rolled back, and {newest} has its newer state: set that storage first. `atoll doctor` says \
+             what to do if it is gone"
+        )),
+        StoreAge::BeforeBackup => Err(format!(
             "this platform was rolled back, and {newest} has its newer state. Choose first: `atoll setup --restore` on \
              a fresh server returns to that, and `atoll platform backup` goes on without it. If the present bucket is \
              gone, restart control and try again"
@@ -53,8 +63,8 @@ pub(super) async fn announce(api: &Api, next: Option<String>) -> Option<String> 
     let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;
     tracing::warn!(cause, "the former bucket does not say that its backups are outdated");
     Some(format!(
-        "the former bucket could not be marked as outdated ({cause}), so `atoll setup --restore` would accept it: \
-         name the new storage in your runbook"
+        "the former bucket could not be marked as outdated ({cause}). Control keeps trying; until it succeeds, `atoll setup \
+         --restore` and a server that is rolled back would accept that bucket, so name the new storage in your runbook"
     ))
 }
 

@@ -232,6 +232,11 @@ impl ControlBackups {
             .map_or(self.backup_ms, |(_, at_ms)| *at_ms)
     }
 
+    /// The time of the store's newest backup in a location that it has left; 0 if it knows none.
+    pub(crate) fn former_ms(&self, location: &str) -> u64 {
+        self.former.iter().find(|(former, _)| former == location).map_or(0, |(_, at_ms)| *at_ms)
+    }
+
     /// With a request for a backup and its verification.
     pub(crate) fn asked_at(self, asked_ms: u64) -> Self {
         Self { asked_ms, verification: Verification { asked_ms, ..self.verification }, ..self }

@@ -21,6 +21,9 @@ pub(crate) struct Lease {
     pub renewed_ms: u64,
     /// The time of control's newest backup, by which a recovery notices that this one is missing.
     pub backup_ms: u64,
+    /// The URL under which that backup was made. The bucket may be a copy, or have several names.
+    #[serde(default)]
+    pub location: String,
     /// The storage to which the platform has changed since. The backups here are then outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<String>,
@@ -91,6 +94,11 @@ impl Repositories {
         format!("{:.16}", self.password(FOLDER))
     }
 
+    /// The lease's key in the bucket.
+    pub(crate) fn lease_object(&self) -> Result<String, String> {
+        Ok(format!("{}/config", self.bucket()?.prefix(FOLDER)))
+    }
+
     /// Reads the lease. A damaged one counts as absent: backups don't depend on it.
     pub(crate) async fn lease(&self) -> Result<Option<Lease>, String> {
         let place = self.bucket()?;
@@ -132,8 +140,8 @@ impl Repositories {
         }
         let message = format!(
             "this platform was restored on other servers, which use the bucket now: reach them with `atoll context set \
-             NAME --api URL`. If those are off for good, the operator deletes the object {}/config",
-            self.bucket()?.prefix(FOLDER)
+             NAME --api URL`. If those are off for good, the operator deletes the object {}",
+            self.lease_object()?
         );
         self.lease_status.set(LeaseState::Replaced(message.clone()));
         Err(message)
