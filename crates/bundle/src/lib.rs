@@ -22,6 +22,8 @@ mod relocation;
 #[cfg(target_os = "linux")]
 mod remove;
 mod source;
+#[cfg(unix)]
+mod sparse;
 #[cfg(target_os = "linux")]
 mod store;
 #[cfg(target_os = "linux")]
@@ -37,6 +39,8 @@ pub use relocation::{RelocationError, pack_relocatable, relocate};
 #[cfg(target_os = "linux")]
 pub use remove::remove_tree;
 pub use source::{SourceRules, pack_source};
+#[cfg(unix)]
+pub use sparse::write_sparse_at;
 #[cfg(target_os = "linux")]
 pub use store::batch::Batch;
 #[cfg(target_os = "linux")]

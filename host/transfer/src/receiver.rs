@@ -125,10 +125,15 @@ impl<'r> TreeWriter<'r> {
             (Message::Block { number, data }, Some((file, path)))
                 if number < BLOCKS_MAX.0 + ENTRIES_MAX.0 =>
             {
-                file.write_all_at(&data, number * BLOCK_BYTES as u64).map_err(at(&path))?;
-                if let Some(WrittenBlocks::Only(blocks)) = self.written.get_mut(&path) {
-                    blocks.insert(number);
-                }
+                let position = number * BLOCK_BYTES as u64;
+                let result = match self.written.get_mut(&path) {
+                    Some(WrittenBlocks::Only(blocks)) => {
+                        blocks.insert(number);
+                        file.write_all_at(&data, position)
+                    }
+                    _ => atoll_bundle::write_sparse_at(&file, &data, position),
+                };
+                result.map_err(at(&path))?;
                 self.file = Some((file, path));
             }
             (Message::Close { size, attributes }, Some((file, path))) => {

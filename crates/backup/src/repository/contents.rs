@@ -5,7 +5,7 @@ use super::BackupError;
 use super::reader::{BackupReader, Chunk};
 use crate::storage::Range;
 use std::fs::File;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -86,7 +86,7 @@ impl<'a> ContentWriter<'a> {
             let content = self.reader.read(&copies[0].chunk)?;
             for ChunkWrite { path, position, .. } in copies {
                 let file = File::options().write(true).open(path);
-                file.and_then(|file| file.write_all_at(&content, *position))
+                file.and_then(|file| atoll_bundle::write_sparse_at(&file, &content, *position))
                     .map_err(BackupError::of_write(path))?;
             }
         }
