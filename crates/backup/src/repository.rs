@@ -18,6 +18,8 @@ pub use verify::ReadBack;
 
 use crate::source::FirstReadError;
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
+use aws_lc_rs::hmac;
+use rustic_core::repofile::MasterKey;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
     ConfigOptions, Credentials, KeyOptions, Open, OpenStatus, Repository as Restic, RepositoryBackends,
@@ -142,7 +144,10 @@ impl Repository {
 
     fn open_or_create(&self) -> Result<Restic<OpenStatus>, BackupError> {
         let list = |kind| self.storage.list(kind).map_err(BackupError::Failed);
-        if !list(RepositoryFileKind::Config)?.is_empty() || !list(RepositoryFileKind::Snapshots)?.is_empty() {
+        let has_config = !list(RepositoryFileKind::Config)?.is_empty();
+        if (has_config && !list(RepositoryFileKind::Keys)?.is_empty())
+            || !list(RepositoryFileKind::Snapshots)?.is_empty()
+        {
             return self.open(FirstReadError::default());
         }
         // An attempt that was interrupted may have left a key, which would open nothing but hide the new one.
@@ -153,8 +158,25 @@ impl Repository {
         }
         let mut config = ConfigOptions::default().set_datapack_growfactor(0_u32);
         config.set_datapack_size = PACK_SIZE.parse().ok();
-        let credentials = Credentials::password(&self.password);
-        Ok(self.connect(FirstReadError::default())?.init(&credentials, &KeyOptions::default(), &config)?)
+        let (restic, key) =
+            (self.connect(FirstReadError::default())?, Credentials::Masterkey(self.master_key()));
+        let restic = match has_config {
+            true => restic.open(&key).map_err(|_| BackupError::Unusable("keys"))?,
+            false => restic.init(&key, &KeyOptions::default(), &config)?,
+        };
+        restic.add_key(&self.password, &KeyOptions::default())?;
+        Ok(restic)
+    }
+
+    /// The key of a new repository. It follows from the password, which is a random key itself, so that a repository
+    /// stays readable if an operator copies that of another storage into it.
+    fn master_key(&self) -> MasterKey {
+        let tag =
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, self.password.as_bytes()), b"atoll master key");
+        let (bytes, mut key) = (tag.as_ref(), MasterKey::new());
+        [key.encrypt, key.mac.k, key.mac.r] =
+            [&bytes[..32], &bytes[32..48], &bytes[48..]].map(<[u8]>::to_vec);
+        key
     }
 
     /// Opens it with the key of `open`, which saves deriving that from the password again.
@@ -201,6 +223,36 @@ mod tests {
     use crate::folder::Folder;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn the_repositories_of_two_storages_can_be_merged() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let repository =
+            |name| Repository { storage: Arc::new(Folder::new(&path(name))), password: "a".to_owned() };
+        let back_up = |name, rows| {
+            fs::create_dir_all(path("data")).and_then(|()| fs::write(path("data/rows"), rows)).unwrap();
+            repository(name).back_up(&path("data"), &[], Retention::last(3), ReadBack::All).unwrap()
+        };
+        // Its creation was interrupted before the key.
+        repository("old").open_or_create().unwrap();
+        fs::remove_dir_all(path("old/keys")).unwrap();
+        back_up("old", "1");
+        back_up("new", "12");
+        assert!(
+            std::process::Command::new("cp")
+                .arg("-rfT")
+                .args([path("old"), path("new")])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let restored = back_up("new", "123").into_iter().map(|backup| {
+            repository("new").restore(&backup.id, &path("back")).unwrap();
+            fs::read_to_string(path("back/rows")).unwrap()
+        });
+        assert_eq!(Vec::from_iter(restored), ["1", "12", "123"]);
+    }
 
     #[test]
     fn what_was_backed_up_comes_back() {
