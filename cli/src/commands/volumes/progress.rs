@@ -3,7 +3,7 @@
 use crate::api::{Api, encode};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
-use atoll_api_types::apps::InstanceView;
+use atoll_api_types::apps::{AppStatus, InstanceView};
 use atoll_api_types::states::{InstanceState, VolumeState};
 use atoll_api_types::volumes::VolumesView;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
 /// to learn that they may be outdated.
 pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_waived: bool) -> Outcome {
     let path = format!("/v1/instances?app={}", encode(app));
+    let status_path = format!("/v1/status/{}", encode(app));
     wait(api, app, set, async |volumes| {
         let instances: Vec<InstanceView> = api.list_as(&path).await.unwrap_or_default();
         if volumes.state == VolumeState::Replaced {
@@ -24,6 +25,14 @@ pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_wai
         }
         if volumes.state == VolumeState::Outdated && !is_waived {
             return Some(Err(volumes.detail.clone()));
+        }
+        if volumes.instance.is_none()
+            && api.get_as(&status_path).await.is_ok_and(|status: AppStatus| status.suspended)
+        {
+            return Some(Err(
+                "the organization is suspended: the service starts with these volumes when it is resumed"
+                    .to_owned(),
+            ));
         }
         let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref())?;
         match &instance.crashing {

@@ -10,7 +10,9 @@ use crate::apps::volume_order::VolumeOrder;
 use crate::apps::volumes::{give_up, is_outdated, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
-use crate::state::store::objects::{Backups, ControlBackups, EventLevel, LostVolumes, Placement, VolumeSet};
+use crate::state::store::objects::{
+    Backups, ControlBackups, EventLevel, LostVolumes, Placement, Service, VolumeSet,
+};
 use crate::state::store::{Change, StoreError};
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::{backup_spec, latest_stored};
@@ -205,6 +207,15 @@ pub(in crate::api) async fn remove(
         }
         let order = VolumeOrder::read(change, &set.cluster);
         if order.active().any(|active| active.id == set.id) {
+            let is_deployed =
+                change.get::<Service>(&set.cluster).is_some_and(|service| service.target.is_some());
+            if is_deployed && !lost && crate::apps::suspension::is_suspended(change, &org) {
+                let text = format!(
+                    "{} would start empty when its organization is resumed: delete the app first",
+                    set.cluster
+                );
+                return Err(Problem::conflict("volumes-in-use", "The volumes are in use", text));
+            }
             order.retire_surplus(change, &[&set.region, set.home_region()], now_ms)?;
         }
         if let Some(restore) = set.restoring.as_ref().filter(|_| set.is_being_restored()) {

@@ -65,6 +65,13 @@ fn a_suspension_stops_everything_and_keeps_the_data() {
     expect(&operator, "orgs suspend globex", 0, "globex is suspended");
     assert!(!fs::exists(format!("/proc/{pid}")).unwrap());
     assert_eq!(statuses(), [404; 2]);
+    let volumes = tenant.run(&["volumes", "-o", "json"]).json();
+    expect(
+        &platform.admin(),
+        &format!("volumes remove {}", volumes[0]["id"].as_str().unwrap()),
+        1,
+        "would start empty",
+    );
     expect(&operator, "orgs list", 0, "suspended");
     expect(&tenant, "status shop", 0, "state   suspended");
     expect(&tenant, "jobs shop -o json", 0, "the organization was suspended");
