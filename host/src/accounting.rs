@@ -1,38 +1,23 @@
 //! Measures what apps use of this host, for usage and history: their programs' CPU time and memory, and their volumes.
 
-use crate::container::disk;
 use crate::instance::HostContext;
-use crate::volumes::Volumes;
 use atoll_process::Drain;
 use atoll_process::stat::Stat;
 use atoll_process::usage::ProcessTable;
 use atoll_stats::usage::{Ledger, ProgramId, ProgramSample};
 use atoll_telemetry::UsageSource;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
-
-/// The least time between two walks through all volumes, and how many times longer than a walk the pause is at least.
-const WALK_EVERY: Duration = Duration::from_secs(5);
-const PAUSE_FACTOR: u32 = 200;
-
-/// Bytes by service; `None` before the first walk has ended.
-type VolumeSizes = Option<Vec<(String, u64)>>;
 
 /// Counts until `end` is forced.
 pub(crate) async fn run(context: Arc<HostContext>, end: Drain) {
     let Some(reporter) = context.reporting.telemetry.usage.clone() else { return };
-    let sizes = Arc::new(Mutex::new(None));
-    let walks = walk_volumes(Arc::clone(&context.storage.volumes), Arc::clone(&sizes));
     let sample = move |ledger: &mut Ledger, now_ms| {
         count_programs(&context, ledger, now_ms);
-        if let Some(sizes) = &*lock(&sizes) {
+        if let Some(sizes) = context.storage.disk.volume_sizes() {
             ledger.count_storage(sizes.iter().map(|(owner, bytes)| (owner.as_str(), *bytes)), now_ms);
         }
     };
-    tokio::select! {
-        () = reporter.run(UsageSource::Host, sample, end) => {}
-        () = walks => {}
-    }
+    reporter.run(UsageSource::Host, sample, end).await;
 }
 
 fn count_programs(context: &HostContext, ledger: &mut Ledger, now_ms: u64) {
@@ -58,26 +43,6 @@ fn count_programs(context: &HostContext, ledger: &mut Ledger, now_ms: u64) {
     }
     let runs = |id: ProgramId| Stat::of(id.pid).is_some_and(|stat| stat.start_time == id.start_time);
     context.reporting.telemetry.stats.add_resources(ledger.count_programs(&samples, runs, now_ms));
-}
-
-async fn walk_volumes(volumes: Arc<Volumes>, sizes: Arc<Mutex<VolumeSizes>>) {
-    loop {
-        let (began, volumes) = (Instant::now(), Arc::clone(&volumes));
-        match tokio::task::spawn_blocking(move || measure(&volumes)).await {
-            Ok(Ok(measured)) => *lock(&sizes) = Some(measured),
-            failed => tracing::debug!(?failed, "the volumes can't be measured"),
-        }
-        tokio::time::sleep(WALK_EVERY.max(began.elapsed() * PAUSE_FACTOR)).await;
-    }
-}
-
-fn measure(volumes: &Volumes) -> std::io::Result<Vec<(String, u64)>> {
-    let owned = volumes.list()?.into_iter().filter(|listed| !listed.cluster.is_empty());
-    let sizes = owned.filter_map(|listed| {
-        let folder = volumes.folder_of(&listed.set.parse().ok()?);
-        Some((listed.cluster, disk::readable_usage(folder)))
-    });
-    Ok(sizes.collect())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

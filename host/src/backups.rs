@@ -5,11 +5,11 @@ use crate::container::{self, Engine};
 use crate::expand::expand;
 use crate::program;
 use crate::streams::{ExecContext, Isolation};
-use crate::volumes::size::SizeLimit;
+use crate::volumes::Volumes;
+use crate::volumes::size::{self, SizeLimit};
 use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
-use atoll_model::ServiceSpec;
+use atoll_model::{ObjectId, ServiceSpec};
 use atoll_process::fair_share::FairSemaphore;
-use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -81,26 +81,43 @@ impl Backups {
         Ok(kept.collect())
     }
 
-    /// Writes the files of a backup into `folder`, which no instance uses.
-    pub(crate) async fn restore(self, folder: PathBuf, question: RestoreVolumes) -> Result<(), String> {
+    /// Writes the files of a backup into a set that no instance uses.
+    pub(crate) async fn restore(
+        self,
+        volumes: Arc<Volumes>,
+        set: ObjectId,
+        question: RestoreVolumes,
+    ) -> Result<(), String> {
+        let folder = volumes.folder_of(&set);
         let _place = self.restoring.acquire(&question.org).await;
         let limits = Vec::from_iter(question.volume_sizes.iter().filter_map(|(name, size_bytes)| {
             Some(SizeLimit {
-                name: name.parse().ok()?,
+                name: Some(name.parse().ok()?),
                 folder: folder.join(name),
                 size_bytes: Some(*size_bytes).filter(|bytes| *bytes > 0),
                 host_bytes: self.volume_bytes_max,
+                has_slack: volumes.uses_images,
             })
         }));
         self.work(question.ticket, question.password, move |repository| {
-            // What an earlier attempt left may be in the way.
-            let emptied = atoll_bundle::remove_tree(&folder).and_then(|()| private_dir(&folder));
-            emptied.map_err(|cause| {
-                BackupError::Failed(format!("cannot create {}: {cause}", folder.display()))
-            })?;
-            let result = repository.restore(&question.backup, &folder).and_then(|()| check_fit(&limits));
+            let attempt = |image_bytes| {
+                let result = volumes.create_empty(&set, image_bytes);
+                result.map_err(|cause| {
+                    BackupError::Failed(format!("cannot create {}: {cause}", folder.display()))
+                })?;
+                repository.restore(&question.backup, &folder)?;
+                if volumes.image_of(&set).lacks_inodes() { Err(BackupError::DiskFull) } else { Ok(()) }
+            };
+            let result = match attempt(size::image_bytes(&limits)) {
+                // Only the restored files tell whether they fit: their holes take no space.
+                Err(BackupError::Full(..) | BackupError::DiskFull) if volumes.image_of(&set).exists() => {
+                    attempt(None)
+                }
+                result => result,
+            };
+            let result = result.and_then(|()| check_fit(limits, volumes.image_of(&set).size_bytes()));
             // A part of a backup is of no use, and may have filled the disk. Control has any rest removed.
-            result.inspect_err(|_| drop(atoll_bundle::remove_tree(&folder)))
+            result.inspect_err(|_| drop(volumes.clear(&set)))
         })
         .await
     }
@@ -130,15 +147,22 @@ impl Backups {
 }
 
 /// Checks that the service's volumes get the restored data, and can hold it, before its instance is stopped for them.
-fn check_fit(volumes: &[SizeLimit]) -> Result<(), BackupError> {
-    if let Some(first) = volumes.first().filter(|_| volumes.iter().all(|one| !one.folder.exists())) {
+fn check_fit(volumes: Vec<SizeLimit>, image_bytes: Option<u64>) -> Result<(), BackupError> {
+    if let Some(first) = volumes
+        .iter()
+        .find_map(|one| one.name.as_ref())
+        .filter(|_| volumes.iter().all(|one| !one.folder.exists()))
+    {
         return Err(BackupError::Failed(format!(
-            "the backup has no volume `{}`, so the service would start empty: deploy it with the volume's former name",
-            first.name
+            "the backup has no volume `{first}`, so the service would start empty: deploy it with the volume's former name"
         )));
     }
-    let full = volumes.iter().filter(|one| one.bytes().is_some()).find_map(|one| one.room().err());
-    full.map_or(Ok(()), |full| Err(BackupError::Failed(format!("with the backup's data, {full}"))))
+    let full = size::unenforced(volumes, image_bytes).iter().find_map(|one| one.room().err());
+    full.map_or(Ok(()), |full| {
+        Err(BackupError::Failed(format!(
+            "with the backup's data, {full}. Then repeat the restore, for which that deploy may wait"
+        )))
+    })
 }
 
 async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), CheckError> {

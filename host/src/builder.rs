@@ -18,7 +18,7 @@ mod system_tools;
 pub(crate) use program::BuildProgram;
 pub use program::{BUILDAH_FOLDER, podman_version};
 
-use crate::sandbox::Cgroups;
+use crate::cgroups::{Hierarchy, OrgCgroups};
 use atoll_bundle::{Entry, remove_tree};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;
@@ -61,6 +61,8 @@ pub(crate) struct BuilderTask {
     pub(crate) environment: BTreeMap<String, String>,
     /// The limits for the steps of an image. Commands have those of their sandbox.
     pub(crate) resources: Resources,
+    /// The control groups of its organization. A host of an earlier version does not name them.
+    pub(crate) cgroups: Option<OrgCgroups>,
     /// Whether it is the host's probe, which throws its cache away and reads errors from stderr.
     #[serde(default)]
     pub(crate) is_probe: bool,
@@ -77,7 +79,7 @@ impl BuilderTask {
         command.arg("builder").current_dir(&self.source).env_clear().envs(environment);
         command.env(TASK_VARIABLE, serde_json::to_string(self)?);
         if self.order.recipe.makes_image {
-            let inherited = ["CONTAINERS_CONF", isolation::UNIT_VARIABLE];
+            let inherited = ["CONTAINERS_CONF", crate::systemd::UNIT_VARIABLE];
             command.envs(inherited.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         }
         Ok(command)
@@ -134,7 +136,7 @@ fn run_task(mut task: BuilderTask) -> io::Result<bool> {
         writeln!(io::stderr(), "{error}")?;
     }
     let is_limited = task.order.recipe.makes_image && task.resources.memory_bytes.is_some();
-    let is_out_of_memory = error.is_some() && is_limited && Cgroups::find().own_ran_out_of_memory();
+    let is_out_of_memory = error.is_some() && is_limited && Hierarchy::find().own_ran_out_of_memory();
     let outcome = BuilderOutcome { job: task.job, error, healthcheck, is_out_of_memory };
     fs::write(task.cache.join(OUTCOME_FILE), serde_json::to_vec(&outcome)?)?;
     Ok(outcome.error.is_none())

@@ -7,7 +7,8 @@ mod upload;
 
 use crate::builder::{BuilderOutcome, LIST_FILE, OUTCOME_FILE, WORK_FOLDER};
 use crate::config::{BuildsConfig, Config};
-use crate::disk_usage::disk_usage;
+use crate::disk::DiskSpace;
+use crate::disk::usage::disk_usage;
 use atoll_bundle::{LIST_BYTES_MAX, List, ListError, open_below};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;
@@ -26,6 +27,7 @@ use upload::BuildUpload;
 
 /// The least time between two measurements of a build's files.
 const MEASURE_EVERY: Duration = Duration::from_secs(3);
+const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(200);
 const OUTCOME_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a failure's cause. It travels in a record.
 const CAUSE_CHARS_MAX: usize = 600;
@@ -82,10 +84,18 @@ impl Builds {
     pub(crate) fn new(config: &Config, data_dir: &Path, node_plane: Channel, metrics: &Metrics) -> Self {
         let evicted =
             metrics.counter("atoll_host_build_caches_evicted", "Caches of builds that were removed");
+        let disk = DiskSpace::of(data_dir).ok();
+        let is_default = config.builds.caches_bytes_max == BuildsConfig::default().caches_bytes_max;
+        let share_bytes = disk.filter(|_| is_default).map_or(u64::MAX, |disk| disk.total_bytes / 4);
+        let reserve_bytes = disk.filter(|_| config.hard_disk_limits).map_or(0, DiskSpace::reserve_bytes);
         Self {
-            caches: BuildCaches::new(data_dir.join("builds"), config.builds.caches_bytes_max, evicted),
+            caches: BuildCaches::new(
+                data_dir.join("builds"),
+                config.builds.caches_bytes_max.min(share_bytes),
+                evicted,
+            ),
             config: config.builds.clone(),
-            keep_free_bytes: config.bundles_keep_free_bytes,
+            keep_free_bytes: config.bundles_keep_free_bytes.max(reserve_bytes / 4),
             node_plane,
             succeeded: metrics
                 .counter("atoll_host_builds_succeeded", "Builds whose result control has taken"),
@@ -112,12 +122,19 @@ impl Builds {
                 if self.measure(job).await > self.config.disk_bytes {
                     return BuildError::Disk(self.config.disk_bytes);
                 }
-                let free =
-                    rustix::fs::statvfs(&job.folder).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-                if free.is_ok_and(|free| free < self.keep_free_bytes) {
-                    return BuildError::DiskFull;
-                }
                 pause = MEASURE_EVERY.max(began.elapsed() * 5);
+            }
+        };
+        let full = async {
+            while !DiskSpace::of(&job.folder).is_ok_and(|disk| disk.free_bytes < self.keep_free_bytes) {
+                tokio::time::sleep(FREE_SPACE_INTERVAL).await;
+            }
+            BuildError::DiskFull
+        };
+        let disk = async {
+            tokio::select! {
+                error = disk => error,
+                error = full => error,
             }
         };
         let timeout_ms = self.config.timeout_ms;

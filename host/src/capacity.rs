@@ -35,7 +35,7 @@ fn measure(config: &Config, data_dir: &Path, previous: Option<HostCapacity>) -> 
     Some(HostCapacity {
         memory_bytes: config
             .allocatable_memory_bytes
-            .unwrap_or_else(|| allocatable(memory.limit, MEMORY_RESERVE_BYTES)),
+            .unwrap_or_else(|| tenant_memory_bytes(config, memory.limit)),
         cpu_millis: std::thread::available_parallelism().ok()?.get() as u64 * 1_000,
         disk_bytes: allocatable(disk.f_blocks.saturating_mul(disk.f_frsize), DISK_RESERVE_BYTES),
         instances_max: config.instances_max as u64,
@@ -50,6 +50,16 @@ fn measure(config: &Config, data_dir: &Path, previous: Option<HostCapacity>) -> 
             previous.map(|last| last.disk_used_percent),
         ),
     })
+}
+
+/// The part of a machine's memory that all instances together can use.
+pub(crate) fn tenant_memory_bytes(config: &Config, total: u64) -> u64 {
+    allocatable(total, config.memory_reserve_bytes.map_or(MEMORY_RESERVE_BYTES, |bytes| (bytes, bytes)))
+}
+
+/// The part of a disk that the platform keeps.
+pub(crate) fn disk_reserve_bytes(total: u64) -> u64 {
+    total - allocatable(total, DISK_RESERVE_BYTES)
 }
 
 fn allocatable(total: u64, (least, most): (u64, u64)) -> u64 {

@@ -51,6 +51,16 @@ pub struct Config {
     pub bundles_keep_free_bytes: u64,
     /// The most that any volume may hold, whatever its `size`, bytes. Default: no limit.
     pub volume_bytes_max: Option<u64>,
+    /// Whether limits of disk space get file systems of their own, and instances are evicted before they fill the disk.
+    /// Default false; `atoll setup` turns it on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hard_disk_limits: bool,
+    /// The memory that all instances together must leave to the platform, bytes. Default: a tenth, from 256 MiB to 2 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_reserve_bytes: Option<u64>,
+    /// The name of the slice with all instances. Default `atoll`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slice: Option<atoll_model::NodeName>,
     /// The container engine, podman or Docker, as `unix:///run/podman/podman.sock`. Without it, the host looks where
     /// they usually listen.
     #[serde(deserialize_with = "unix_socket")]
@@ -94,7 +104,7 @@ pub struct BuildsConfig {
     pub disk_bytes: u64,
     /// How long a build may run, ms. Default 30 minutes.
     pub timeout_ms: u64,
-    /// Disk space for the caches of all apps, bytes. Default 40 GiB.
+    /// Disk space for the caches of all apps, bytes. Default 40 GiB, at most a quarter of the disk.
     pub caches_bytes_max: u64,
     /// Private networks that builds may reach besides `host.egress_networks`, such as that of a package mirror.
     pub egress_networks: Vec<String>,
@@ -219,6 +229,9 @@ impl Default for Config {
             bundles_unused_kept_ms: 3_600_000,
             bundles_keep_free_bytes: 256 << 20,
             volume_bytes_max: None,
+            hard_disk_limits: false,
+            memory_reserve_bytes: None,
+            slice: None,
             engine: None,
             container_network: None,
             network: NetworkMode::Auto,

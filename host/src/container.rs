@@ -4,6 +4,7 @@
 //! supervisor, that is the program.
 
 mod carrier;
+mod cgroup_driver;
 mod diagnosis;
 pub(crate) mod disk;
 mod engine;
@@ -74,6 +75,7 @@ pub(crate) struct Containers {
     user_ranges: Arc<UserRanges>,
     /// The engine's kind of isolated network. Debian's podman 4 takes seconds to tell its version, so it is asked once.
     isolated_network: tokio::sync::Mutex<Option<&'static str>>,
+    cgroup_driver: cgroup_driver::CgroupDriver,
 }
 
 /// An image that the engine has.
@@ -138,6 +140,7 @@ impl Containers {
             suspicion: tokio::sync::Notify::new(),
             user_ranges: Arc::new(UserRanges::new(data_dir)),
             isolated_network: tokio::sync::Mutex::default(),
+            cgroup_driver: cgroup_driver::CgroupDriver::default(),
         }
     }
 
@@ -240,6 +243,9 @@ impl Containers {
             around.network = self.network(&engine).await?;
         }
         let mut request = spec::creation(spec, (&image.reference, &image.config), &around)?;
+        if let Some(cgroups) = &around.cgroups {
+            request["HostConfig"]["CgroupParent"] = self.cgroup_driver.parent(&engine, cgroups).await?.into();
+        }
         let create = async {
             // The engines' inits are packages of their own. Podman misses it now, and Docker only at the start.
             let is_optional = spec.container.init.is_none() && request["HostConfig"]["Init"] == true;
@@ -265,6 +271,7 @@ impl Containers {
         };
         let created = create.await;
         if created.is_err() {
+            self.cgroup_driver.forget().await;
             // The engine may have been upgraded to one with another kind of network.
             *self.isolated_network.lock().await = None;
         }

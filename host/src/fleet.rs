@@ -92,6 +92,7 @@ impl Fleet {
         removal: watch::Receiver<RemovalState>,
     ) -> io::Result<Self> {
         let (saved, unreadable) = state::load(&context.storage.data_dir)?;
+        context.storage.volumes.attach_all();
         context.storage.volumes.upgrade();
         for folder in unreadable {
             clear_unreadable(&folder);

@@ -3,10 +3,13 @@
 mod backups;
 mod certificates;
 mod denials;
+mod disk_pressure;
 mod node_plane;
 mod placements;
 mod probe;
+mod shares;
 mod streams;
+mod sweep;
 mod usage;
 
 pub use probe::{ImageSupport, ProbeResult};
@@ -15,6 +18,7 @@ use crate::backups::Backups;
 use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
+use crate::disk::monitor::DiskMonitor;
 use crate::fleet::{self, Fleet, RemovalState};
 use crate::instance::{
     HostContext, InstanceSnapshot, Location, Mesh, Report, Reporter, Reporting, Runtime, Storage,
@@ -32,7 +36,6 @@ use crate::streams::Streams;
 use crate::volumes::generation::RollbackGuard;
 use crate::volumes::{self, Volumes};
 use crate::workload::Workloads;
-use atoll_bundle::Digest;
 use atoll_bundle_replica::Bundles;
 use atoll_gossip::{Gossip, Scope};
 use atoll_identity::Identity;
@@ -44,7 +47,7 @@ use atoll_wire::node::{LogLines, ReadLogs};
 use atoll_wire::sidecar::Denied;
 use futures_util::future::OptionFuture;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,17 +55,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::transport::Channel;
-use tracing::warn;
 
 /// Queue capacity for orders.
 const ORDERS: usize = 256;
 
-/// The limits for the time between two searches for unused bundles.
-const SWEEP_LEAST: Duration = Duration::from_millis(100);
-const SWEEP_MOST: Duration = Duration::from_secs(600);
 /// How long the removal of volumes waits for their instance to end.
 const REMOVE_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -181,7 +179,7 @@ impl Host {
         let backups = Backups::new(handles.node_plane.clone(), config.volume_bytes_max);
         let builds = Builds::new(&config, &handles.data_dir, handles.node_plane.clone(), &handles.metrics);
         let issue = node_plane::issue(handles.node_plane, handles.identity);
-        let volumes = Arc::new(Volumes::new(&handles.data_dir));
+        let volumes = Arc::new(Volumes::new(&handles.data_dir).with_images(config.hard_disk_limits));
         let volume_streams =
             VolumeStreams::new(Arc::clone(&volumes), config.bundles_keep_free_bytes, metrics.clone());
         let retired_logs =
@@ -212,6 +210,8 @@ impl Host {
                 bundles: Arc::new(bundles),
                 builds: Arc::new(builds),
                 volumes: Arc::clone(&volumes),
+                volume_streams: volume_streams.clone(),
+                disk: Arc::default(),
                 rollback_guard: RollbackGuard::new(Arc::clone(&volumes), fetch_latest_backup),
                 ask_secrets,
             },
@@ -240,6 +240,7 @@ impl Host {
         let (board, socket) = (Arc::clone(&context.reporting.board), context.mesh.sidecars.path().to_owned());
         let workloads = Arc::clone(&context.mesh.workloads);
         let view = HostView {
+            disk: Arc::clone(&context.storage.disk),
             board,
             retired_logs,
             socket,
@@ -322,7 +323,7 @@ impl BoundHost {
         let shared_port =
             OptionFuture::from(self.shared_listener.map(|listener| routes.serve(listener, metrics)));
         let denials = denials::follow(subscribe(&denials::KINDS), self.denied);
-        let sweeping = sweep_bundles(Arc::clone(&self.context));
+        let sweeping = sweep::run(Arc::clone(&self.context));
         let following = placements::follow(subscription, self.name, orders);
         let (stop_counting, stopped) = atoll_process::drain::channel();
         let serving = async {
@@ -333,6 +334,8 @@ impl BoundHost {
                 () = following => {}
                 () = denials => {}
                 () = sweeping => {}
+                () = Box::pin(disk_pressure::run(Arc::clone(&self.context))) => {}
+                () = Box::pin(shares::run(Arc::clone(&self.context))) => {}
                 () = Box::pin(probe::run(&self.context, &self.view.image_support)) => {}
                 () = neighbourhood.keep(of_region) => {}
             }
@@ -341,55 +344,6 @@ impl BoundHost {
         tokio::join!(serving, crate::accounting::run(Arc::clone(&self.context), stopped));
         Ok(())
     }
-}
-
-/// Removes bundles and images that no instance here uses. Starts only after instances of an earlier run have been
-/// matched with their placements or given up, since they need their files, and control may be away.
-async fn sweep_bundles(context: Arc<HostContext>) {
-    let unused_kept = Duration::from_millis(context.config.bundles_unused_kept_ms);
-    let period = (unused_kept / 4).clamp(SWEEP_LEAST, SWEEP_MOST);
-    let orphans_gone = Duration::from_millis(context.config.orphan_grace_ms);
-    let mut check = tokio::time::interval_at(Instant::now() + orphans_gone + period, period);
-    loop {
-        check.tick().await;
-        let (in_use, images): (HashSet<Digest>, Vec<String>) = {
-            let board = context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
-            let images = board.values().filter_map(|shown| shown.saved.spec.image.as_ref());
-            let images = images.map(|image| image.reference.clone()).collect();
-            let bundles = board.values().filter_map(|shown| shown.saved.spec.bundle.as_ref());
-            (bundles.filter_map(|bundle| bundle.digest.parse().ok()).collect(), images)
-        };
-        context.runtime.containers.in_use(&images);
-        let bundles = Arc::clone(&context.storage.bundles);
-        let swept = tokio::task::spawn_blocking(move || bundles.sweep(&in_use, unused_kept)).await;
-        if let Ok(Err(cause)) = swept {
-            warn!(%cause, "bundles could not be swept");
-        }
-        context.runtime.containers.sweep_images(unused_kept).await;
-        let logs = context.reporting.retired_logs.clone();
-        if let Ok(Err(cause)) =
-            tokio::task::spawn_blocking(move || logs.sweep(std::time::SystemTime::now())).await
-        {
-            warn!(%cause, "the output of removed instances could not be swept");
-        }
-        let context = Arc::clone(&context);
-        if let Ok(Err(cause)) = tokio::task::spawn_blocking(move || sweep_build_caches(&context)).await {
-            warn!(%cause, "the caches of builds could not be swept");
-        }
-    }
-}
-
-/// Removes the caches that are old or too many, unless a build here uses them. Blocks.
-fn sweep_build_caches(context: &HostContext) -> io::Result<()> {
-    let caches = &context.storage.builds.caches;
-    for name in caches.surplus(std::time::SystemTime::now())? {
-        // No build can start meanwhile.
-        let board = context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
-        if !board.values().filter_map(|shown| shown.saved.build.as_ref()).any(|order| order.cache == name) {
-            caches.discard(&name)?;
-        }
-    }
-    caches.remove_discarded()
 }
 
 fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
@@ -405,6 +359,7 @@ fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
 /// A view of the host's state. Clones are cheap and share it.
 #[derive(Debug, Clone)]
 pub struct HostView {
+    disk: Arc<DiskMonitor>,
     board: Arc<Mutex<BTreeMap<InstanceId, InstanceSnapshot>>>,
     retired_logs: RetiredLogs,
     socket: PathBuf,
@@ -438,6 +393,12 @@ impl HostView {
     pub fn remove_volumes(&self, set: &str) -> Result<(), String> {
         let id = volumes::id(set)?;
         self.volumes.remove(&id, REMOVE_PATIENCE)
+    }
+
+    /// The services that take most of the data folder's disk, with their bytes.
+    #[must_use]
+    pub fn disk_users(&self) -> Vec<(String, u64)> {
+        self.disk.users()
     }
 
     /// Whether instances get networks of their own.

@@ -15,6 +15,7 @@ mod record;
 mod sidecar;
 mod start_error;
 mod stop;
+mod volume_image;
 mod volume_size;
 mod volumes;
 
@@ -24,6 +25,7 @@ pub(crate) use stop::adopt_program;
 pub(crate) use crate::program::INSTANCE_VARIABLE;
 
 use crate::config::Config;
+use crate::disk::ephemeral::{self, FILES};
 use crate::logs::LogFile;
 use crate::process::first::FirstProcess;
 use crate::process::{ExitInfo, Process, SavedProcess};
@@ -37,6 +39,7 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::sidecar::SidecarStatus;
 use build::BuildState;
 use files::{PreparationStep, ProgramInputs};
+use futures_util::future::OptionFuture;
 use output::Output;
 use program::ProgramState;
 use queue::{QueueLength, QueueState};
@@ -50,8 +53,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// The folder with its bundle, within an instance's folder.
-const FILES: &str = "files";
 /// Queue capacity for events. Senders wait when it is full.
 const INBOX: usize = 64;
 /// An environment variable of its sidecar. Its value is the instance's id.
@@ -269,6 +270,10 @@ impl Instance {
                 self.read_queue();
                 Event::Tick
             }
+            Some(()) = OptionFuture::from(self.inputs.space_check.map(tokio::time::sleep_until)) => {
+                self.check_volume_space().await;
+                Event::Tick
+            }
             () = due => Event::Tick,
         }
     }
@@ -384,7 +389,7 @@ fn saved_process(process: Option<&Process>) -> Option<SavedProcess> {
 
 /// Removes an instance's folder. Logs what can't be removed, and leaves it.
 pub(crate) fn remove_folder(folder: &Path) {
-    if let Err(cause) = atoll_bundle::remove_tree(folder) {
+    if let Err(cause) = ephemeral::image(folder).remove().and_then(|()| atoll_bundle::remove_tree(folder)) {
         warn!(folder = %folder.display(), %cause, "what an instance left could not be removed");
     }
 }

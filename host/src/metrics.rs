@@ -53,6 +53,7 @@ pub(crate) struct HostMetrics {
     pub streams: Gauge,
     pub moved_bytes: Counter,
     pub volumes_full: Counter,
+    pub evictions: Counter,
 }
 
 impl HostMetrics {
@@ -63,6 +64,7 @@ impl HostMetrics {
             instances: metrics.gauges("atoll_host_instances", "Instances by state"),
             moved_bytes: counter("atoll_host_volume_moved_bytes", "Data sent or received for moves of volumes"),
             volumes_full: counter("atoll_host_volumes_full", "Programs killed because a volume exceeded its size"),
+            evictions: counter("atoll_host_evictions", "Programs killed because the disk was nearly full"),
             starts: counter("atoll_host_program_starts", "Programs started"),
             start_failures: counter(
                 "atoll_host_program_start_failures",

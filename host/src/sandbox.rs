@@ -5,16 +5,15 @@
 //!
 //! [`Sandboxes`] prepares that, as root. [`enter`] is run in the program's process, and then becomes the program.
 
-mod cgroups;
 mod enter;
 mod ownership;
 mod syscalls;
 mod vm;
 
-pub(crate) use cgroups::Cgroups;
 pub use enter::enter;
 pub(crate) use ownership::{give, is_shared};
 
+use crate::cgroups::Cgroups;
 use crate::config::{Config, SandboxMode, VmConfig};
 use atoll_model::{ClusterName, InstanceId, Resources};
 use atoll_process::files::{private_dir, write_atomic};
@@ -34,8 +33,7 @@ const USERS_FROM: u32 = 1_879_100_000;
 const USERS_FILE: &str = "users.json";
 /// A folder in the node's data folder, for a trial at the start.
 const TRIAL: &str = "sandbox-trial";
-/// Folders within the instance's folder.
-const TEMPORARY: &str = "tmp";
+/// A folder within the instance's folder.
 const SECRETS: &str = "secrets";
 
 const SANDBOX_ADVICE: &str = "Run the node as root with the shipped unit, check its drop-ins and the disk's free space, \
@@ -73,6 +71,8 @@ pub(crate) struct SandboxSpec {
     /// The instance's folder on this host.
     pub folder: PathBuf,
     pub working_dir: PathBuf,
+    /// The host's folder that is its `/tmp`.
+    pub temporary: PathBuf,
     /// The program, if its path is absolute.
     pub program: Option<PathBuf>,
     pub volumes: Vec<PathBuf>,
@@ -142,7 +142,7 @@ pub(crate) struct Sandboxes {
     users: Mutex<BTreeMap<String, u32>>,
     /// Whether programs that start now get a sandbox.
     is_on: bool,
-    cgroups: Cgroups,
+    pub(crate) cgroups: Cgroups,
     mode: SandboxMode,
     vm: Option<VmConfig>,
 }
@@ -200,7 +200,7 @@ impl Sandboxes {
             data_dir: data_dir.to_owned(),
             users: Mutex::new(users),
             is_on,
-            cgroups: Cgroups::find(),
+            cgroups: Cgroups::find(config.slice.as_ref()),
             mode: config.sandbox,
             vm: config.vm.clone().filter(|_| config.sandbox == SandboxMode::Vm),
         })
@@ -250,11 +250,15 @@ impl Sandboxes {
             Some(machine) => machine.around(resources),
             None => *resources,
         };
+        let of_org = self.cgroups.of_org(&cluster.org);
         let cgroups = match resources.is_default() {
-            true => Vec::new(),
-            false => self.cgroups.make(instance, &resources)?,
+            // Without limits of its own, it runs where the host has no control groups too.
+            true => {
+                of_org.create().ok().and_then(|()| of_org.make(instance, &resources).ok()).unwrap_or_default()
+            }
+            false => of_org.make(instance, &resources)?,
         };
-        let temporary = folder.join(TEMPORARY);
+        let temporary = occupant.temporary.clone();
         private_dir(&temporary).map_err(failed)?;
         // As everywhere. On the host, only root gets there.
         std::fs::set_permissions(&temporary, Permissions::from_mode(0o1777)).map_err(failed)?;
@@ -314,22 +318,12 @@ impl Sandboxes {
             hidden: self.data_dir.clone(),
             seen: Self::seen(occupant),
             named: occupant.named(),
-            temporary: occupant.folder.join(TEMPORARY),
+            temporary: occupant.temporary.clone(),
             names,
-            cgroups: self.cgroups.existing(&occupant.instance),
+            cgroups: self.cgroups.of_org(&occupant.cluster.org).existing(&occupant.instance),
             groups: Vec::new(),
         };
         Ok(Launcher { launcher: self.launcher.clone(), sandbox: Arc::new(sandbox), machine: None })
-    }
-
-    /// Whether the kernel has killed one of the instance's processes for its memory.
-    pub(crate) fn ran_out_of_memory(&self, instance: &InstanceId) -> bool {
-        self.cgroups.ran_out_of_memory(instance)
-    }
-
-    /// Removes what limits an instance, once its processes have ended.
-    pub(crate) fn remove(&self, instance: &InstanceId) {
-        self.cgroups.remove(instance);
     }
 
     /// The user of a service, which it keeps.
@@ -469,6 +463,7 @@ mod tests {
                 cluster: "default/shop/web".parse().unwrap(),
                 instance: "i-01maehexzr06tkxpgjyzgf604p".parse().unwrap(),
                 folder: "/data/i-1".into(),
+                temporary: "/data/i-1/tmp".into(),
                 working_dir: working_dir.into(),
                 program: Some(program.into()),
                 volumes: Vec::new(),

@@ -115,6 +115,14 @@ pub(crate) struct InstanceRecord {
     /// Whether its container was to get an init process, and the engine has none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_init: bool,
+    /// The engine's folders to which its container writes. The engine may not answer once the disk is full.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub container_folders: Vec<PathBuf>,
+    /// Why the limit of its volumes, and that of its other files, is not as the manifest has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_warning: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_warning: Option<String>,
     /// What separates its program from others: `sandbox`, `container`, or nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub separated: String,
@@ -160,6 +168,9 @@ impl InstanceRecord {
             last_exit: None,
             container: None,
             is_isolated: false,
+            container_folders: Vec::new(),
+            volume_warning: None,
+            disk_warning: None,
             is_job: false,
             build: None,
             sleep: Sleep::default(),

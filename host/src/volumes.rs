@@ -6,6 +6,7 @@
 mod custody;
 pub(crate) mod generation;
 mod identity;
+pub(crate) mod images;
 pub(crate) mod size;
 
 pub(crate) use identity::Identity;
@@ -94,6 +95,8 @@ impl VolumeAccess {
 pub(crate) struct Volumes {
     folder: PathBuf,
     upgraded: PathBuf,
+    /// Whether sets with a size get disk images. Those that exist are mounted in any case.
+    pub(crate) uses_images: bool,
     /// Held while an identity is read and changed: a backup and a new instance may do so at once.
     identities: Mutex<()>,
     /// The sets that an instance has used since the host's start.
@@ -115,11 +118,17 @@ impl Volumes {
         Self {
             folder: data_dir.join("volumes"),
             upgraded: data_dir.join(UPGRADED),
+            uses_images: false,
             identities: Mutex::default(),
             locks: Mutex::default(),
             reserved: Mutex::default(),
             custody_changes: watch::Sender::default(),
         }
+    }
+
+    #[must_use]
+    pub(crate) fn with_images(self, uses_images: bool) -> Self {
+        Self { uses_images, ..self }
     }
 
     /// COMPAT(bc98f79): gives the volumes of version 0.1 their identities, once. A failure is logged, and the next use
@@ -129,7 +138,10 @@ impl Volumes {
         let identify_all = || {
             for set in self.sets()? {
                 let folder = self.folder_of(&set);
-                if !folder.join(identity::FILE).exists() && !self.is_moving(&set) {
+                if !folder.join(identity::FILE).exists()
+                    && !self.is_moving(&set)
+                    && !self.image_of(&set).exists()
+                {
                     Identity { generation: None, ..Identity::of_folder(&set, &folder)? }.write(&folder)?;
                 }
             }
@@ -147,6 +159,7 @@ impl Volumes {
         self.upgrade();
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = self.folder_of(&claim.set);
+        self.attach(&claim.set).map_err(|cause| missing(&claim.set, cause.to_string()))?;
         if self.is_moving(&claim.set) {
             return Err(VolumeError::Moving);
         }
@@ -188,7 +201,11 @@ impl Volumes {
         match (found.had_files, found.has_files(&folder)) {
             (true, false) if has_backups => Err(VolumeError::Emptied(set.clone())),
             (before, now) if before == now => Ok(()),
-            (_, had_files) => Identity { had_files, ..found }.update(&folder).map_err(disk(&folder)),
+            (_, had_files) => match (Identity { had_files, ..found }).update(&folder) {
+                // A full volume must still be backed up. The next backup stores it.
+                Err(cause) if cause.kind() == io::ErrorKind::StorageFull => Ok(()),
+                result => result.map_err(disk(&folder)),
+            },
         }
     }
 
@@ -286,6 +303,7 @@ impl Volumes {
             }
         };
         let folder = self.folder_of(set);
+        self.remove_image(set).map_err(|cause| format!("cannot remove {}: {cause}", folder.display()))?;
         // Under another name first: what is removed by half must not be used again.
         let doomed = self.folder.join(format!("{set}.removed"));
         match std::fs::rename(&folder, &doomed) {

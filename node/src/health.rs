@@ -59,6 +59,7 @@ impl HealthReader {
             let _turn = turn;
             machine::measure(&folder)
         });
-        measured.await.ok()
+        let users = self.roles.host().map(|host| host.disk_users()).unwrap_or_default();
+        Some(Machine { disk_users: users.into_iter().collect(), ..measured.await.ok()? })
     }
 }

@@ -21,6 +21,7 @@ pub fn measure(folder: &Path) -> Machine {
         open_files: open_files(),
         memory_bytes: atoll_process::memory::read()
             .map(|memory| Resource { used: memory.used, limit: memory.limit }),
+        ..Machine::default()
     }
 }
 

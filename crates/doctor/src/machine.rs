@@ -27,12 +27,13 @@ fn percent_used(resource: Option<Resource>) -> Option<u128> {
 #[must_use]
 pub fn disk(subject: &str, machine: &Machine) -> Option<Finding> {
     let Machine { folder, write_error, .. } = machine;
+    let users = disk_users(machine);
     if !write_error.is_empty() {
         let advice =
             "check the folder's owner, the free space (`df -h`), and the kernel's log for disk errors";
         return Some(Check::Disk.error(
             subject,
-            &format!("{folder} can't be written: {write_error}"),
+            &format!("{folder} can't be written: {write_error}{users}"),
             advice,
         ));
     }
@@ -45,7 +46,7 @@ pub fn disk(subject: &str, machine: &Machine) -> Option<Finding> {
     let inodes = percent_used(machine.inodes).unwrap_or(0);
     let by_inodes = grade(inodes >= 90, inodes >= 98);
     if by_inodes > by_bytes {
-        let summary = format!("{inodes} % of the inodes are used at {folder}");
+        let summary = format!("{inodes} % of the inodes are used at {folder}{users}");
         return Some(Check::Disk.graded(
             by_inodes,
             subject,
@@ -53,10 +54,18 @@ pub fn disk(subject: &str, machine: &Machine) -> Option<Finding> {
             "remove files: `du --inodes -x` finds them",
         ));
     }
-    let summary = format!("{} of {} are free at {folder}", format_size(free), format_size(bytes.limit));
+    let summary =
+        format!("{} of {} are free at {folder}{users}", format_size(free), format_size(bytes.limit));
     let advice =
         "free space or enlarge the disk; `du -xh` shows what takes it, `atoll volumes` lists apps' data";
     Some(Check::Disk.graded(by_bytes, subject, &summary, advice))
+}
+
+/// Names the services that take the space, the largest first.
+fn disk_users(machine: &Machine) -> String {
+    let mut users = Vec::from_iter(&machine.disk_users);
+    users.sort_by_key(|(name, bytes)| (std::cmp::Reverse(**bytes), *name));
+    users.iter().map(|(name, bytes)| format!("; {name} takes {}", format_size(**bytes))).collect()
 }
 
 /// Judges the memory that is left.

@@ -415,6 +415,12 @@ impl ServiceSpec {
         faults
     }
 
+    /// The limit for the folder and the `/tmp` of a program without a container.
+    #[must_use]
+    pub fn program_disk_bytes(&self) -> Option<u64> {
+        self.container.disk_bytes.filter(|_| self.image.is_none())
+    }
+
     /// The manifest keys whose values would have no effect on this kind of service, each with the reason.
     #[must_use]
     pub fn ineffective_keys(&self) -> Vec<(&'static str, &'static str)> {

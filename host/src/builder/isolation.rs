@@ -4,8 +4,9 @@
 //! a PID namespace, so all steps end with it. It ends when the job's process does, however that is killed.
 
 use super::{BuilderTask, TASK_ON_STDIN, TASK_VARIABLE, rootfs};
+use crate::cgroups::Cgroups;
 use crate::container::user_ranges::{RANGE_SIZE, SPARE_RANGE};
-use crate::sandbox::{Cgroups, give};
+use crate::sandbox::give;
 use atoll_bundle::remove_tree;
 use atoll_process::files::private_dir;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -18,19 +19,13 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The variable that systemd sets for the processes of a service.
-pub(super) const UNIT_VARIABLE: &str = "INVOCATION_ID";
-
 /// Runs the isolated builder. Returns whether it has a result.
 pub(super) fn run(task: &BuilderTask) -> io::Result<bool> {
     // A child would inherit the restrictions of the node's unit, which forbid user and PID namespaces.
-    let mut command =
-        if std::env::var_os(UNIT_VARIABLE).is_some() && Path::new("/run/systemd/system").is_dir() {
-            transient_unit(task)
-        } else {
-            join_cgroups(task)?;
-            Command::new("unshare")
-        };
+    let mut command = match crate::systemd::transient_service("the build of an image") {
+        Some(service) => transient_unit(service, task),
+        None => join_cgroups(task).map(|()| Command::new("unshare"))?,
+    };
     command.args(["--pid", "--ipc", "--uts", "--fork", "--kill-child"]);
     command.arg(std::env::current_exe()?).arg("builder").env(TASK_VARIABLE, TASK_ON_STDIN);
     let name = command.get_program().display().to_string();
@@ -42,7 +37,7 @@ pub(super) fn run(task: &BuilderTask) -> io::Result<bool> {
 }
 
 /// Runs `unshare` as a service of its own, with this job's network and name server.
-fn transient_unit(task: &BuilderTask) -> Command {
+fn transient_unit(mut command: Command, task: &BuilderTask) -> Command {
     let limits = &task.resources;
     let mut properties =
         ["OOMPolicy=continue", "CPUWeight=50", "KillSignal=SIGKILL"].map(String::from).to_vec();
@@ -55,8 +50,7 @@ fn transient_unit(task: &BuilderTask) -> Command {
     );
     properties.extend(limits.cpu_millis.map(|millis| format!("CPUQuota={}%", millis.div_ceil(10))));
     properties.extend(limits.processes.map(|count| format!("TasksMax={count}")));
-    let mut command = Command::new("systemd-run");
-    command.args(["--quiet", "--pipe", "--collect", "--description=Atoll: the build of an image"]);
+    command.args(task.cgroups.iter().map(|cgroups| format!("--slice={}", cgroups.slice)));
     command.arg(format!("--unit=atoll-build-{}", task.job));
     command.args(properties.iter().map(|property| format!("--property={property}")));
     command.arg(format!("--setenv={TASK_VARIABLE}={TASK_ON_STDIN}"));
@@ -71,7 +65,11 @@ fn join_cgroups(task: &BuilderTask) -> io::Result<()> {
     if task.resources.is_default() {
         return Ok(());
     }
-    let groups = Cgroups::find().make(&task.job.parse().map_err(io::Error::other)?, &task.resources);
+    let cgroups = task
+        .cgroups
+        .clone()
+        .unwrap_or_else(|| Cgroups::find(None).of_org(&atoll_model::OrgName::default_org()));
+    let groups = cgroups.make(&task.job.parse().map_err(io::Error::other)?, &task.resources);
     let groups = groups.map_err(|_advice_for_services| {
         io::Error::other("this host can't limit builds: let it write to /sys/fs/cgroup, or set the limits in `[host.builds]` to 0")
     })?;

@@ -1,6 +1,6 @@
 //! The caches of builds: a folder for each app, below `builds/` in the data folder.
 
-use crate::disk_usage::disk_usage;
+use crate::disk::usage::disk_usage;
 use atoll_bundle::remove_tree;
 use atoll_model::build::BuildOrder;
 use atoll_process::files::{private_dir, write_atomic};
@@ -52,8 +52,9 @@ impl BuildCaches {
         bytes
     }
 
-    /// The caches that are too old, and the least recently used ones for which there is no room.
-    pub(crate) fn surplus(&self, now: SystemTime) -> io::Result<Vec<String>> {
+    /// The caches that are too old, and the least recently used ones for which there is no room; on a tight
+    /// disk, all.
+    pub(crate) fn surplus(&self, now: SystemTime, is_tight: bool) -> io::Result<Vec<String>> {
         let usage = |name: String| {
             let file = self.root.join(&name).join(SIZE_FILE);
             let used =
@@ -66,7 +67,7 @@ impl BuildCaches {
         let mut total = 0_u64;
         let is_surplus = |(used, bytes, _): &(SystemTime, u64, String)| {
             total = total.saturating_add(*bytes);
-            total > self.bytes_max || now.duration_since(*used).is_ok_and(|age| age > UNUSED_KEPT)
+            is_tight || total > self.bytes_max || now.duration_since(*used).is_ok_and(|age| age > UNUSED_KEPT)
         };
         Ok(all.into_iter().rev().filter(is_surplus).map(|(.., name)| name).collect())
     }
@@ -114,10 +115,11 @@ mod tests {
             let note = fs::File::open(caches.root.join(name).join(SIZE_FILE)).unwrap();
             note.set_modified(now - Duration::from_secs(age_s)).unwrap();
         }
-        assert_eq!(caches.surplus(now).unwrap(), ["b"]);
+        assert_eq!(caches.surplus(now, false).unwrap(), ["b"]);
+        assert_eq!(caches.surplus(now, true).unwrap(), ["a", "c", "b"]);
         caches.discard("b").unwrap();
         caches.remove_discarded().unwrap();
         assert_eq!(caches.names().unwrap().len(), 2);
-        assert_eq!(caches.surplus(now + UNUSED_KEPT).unwrap(), ["a", "c"]);
+        assert_eq!(caches.surplus(now + UNUSED_KEPT, false).unwrap(), ["a", "c"]);
     }
 }

@@ -191,10 +191,13 @@ impl ContainerShim<'_> {
 
     /// Says why the program was killed, as far as that is known.
     async fn explain(&self) {
-        let Some(limit) = self.config.memory_bytes else { return };
         let is_certain = self.inspect().await.is_ok_and(|facts| facts["State"]["OOMKilled"] == true);
         let likely = if is_certain { "" } else { "most likely " };
-        let cause = over_memory(likely, limit);
+        let cause = match self.config.memory_bytes {
+            Some(limit) => over_memory(likely, limit),
+            None if is_certain => crate::cgroups::HOST_OUT_OF_MEMORY.to_owned(),
+            None => return,
+        };
         if let Some(file) = &self.config.oom_file {
             let _the_output_has_it = tokio::fs::write(file, &cause).await;
         }

@@ -21,11 +21,7 @@ const ENTRY_BYTES_MIN: u64 = 4 << 10;
 
 /// Returns once the container has more than `limit` bytes. `facts` are the engine's about it.
 pub(super) async fn exceeded(engine: &Engine, container: &str, facts: &Value, limit: u64) {
-    let layer = facts["GraphDriver"]["Data"]["UpperDir"].as_str().map(PathBuf::from);
-    let anonymous =
-        facts["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
-    let anonymous: Vec<PathBuf> =
-        anonymous.filter_map(|mount| mount["Source"].as_str().map(PathBuf::from)).collect();
+    let (layer, anonymous) = writable_folders(facts);
     let mut pause = if layer.is_some() { WALK_EVERY } else { ASK_EVERY };
     loop {
         tokio::time::sleep(pause).await;
@@ -43,6 +39,16 @@ pub(super) async fn exceeded(engine: &Engine, container: &str, facts: &Value, li
         }
         pause = every.max(began.elapsed() * PAUSE_FACTOR);
     }
+}
+
+/// The host's folders with a container's own layer, and with its anonymous volumes.
+pub(crate) fn writable_folders(facts: &Value) -> (Option<PathBuf>, Vec<PathBuf>) {
+    let layer = facts["GraphDriver"]["Data"]["UpperDir"].as_str().map(PathBuf::from);
+    let anonymous =
+        facts["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
+    let anonymous: Vec<PathBuf> =
+        anonymous.filter_map(|mount| mount["Source"].as_str().map(PathBuf::from)).collect();
+    (layer, anonymous)
 }
 
 async fn ask(engine: &Engine, container: &str) -> Option<u64> {

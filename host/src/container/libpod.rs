@@ -35,6 +35,7 @@ pub(super) fn creation(name: &str, request: &Value, first_id: u32) -> Value {
         "healthconfig": request["Healthcheck"],
         "init": host["Init"],
         "oom_score_adj": host["OomScoreAdj"],
+        "cgroup_parent": host["CgroupParent"],
         "mounts": mounts,
         "shm_size": host["ShmSize"],
         "cap_drop": host["CapDrop"],

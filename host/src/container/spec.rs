@@ -37,6 +37,8 @@ pub(crate) struct ContainerEnvironment {
     pub network: String,
     /// The name of the service.
     pub cluster: String,
+    /// The control groups of its organization, if the host can make them.
+    pub cgroups: Option<crate::cgroups::OrgCgroups>,
 }
 
 /// A folder or a file that a container shares with its host.

@@ -56,10 +56,10 @@ impl HostView {
             return self.backups.clone().verify(question).await;
         }
         let set = volumes::id(&question.set)?;
-        let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
+        let volumes = Arc::clone(&self.volumes);
         // If somebody gives them up meanwhile, their removal waits.
         let _held = self.volumes.hold(&set).await;
-        self.backups.clone().restore(folder, question).await?;
+        self.backups.clone().restore(Arc::clone(&volumes), set.clone(), question).await?;
         blocking(move || volumes.identify_restored(&set)).await
     }
 

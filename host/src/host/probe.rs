@@ -1,9 +1,9 @@
 //! Builds and runs a tiny image, so that the host announces only what it has seen work.
 
 use crate::builder::{BuildProgram, BuilderTask, WORK_FOLDER};
+use crate::cgroups::Hierarchy;
 use crate::container::Containers;
 use crate::instance::HostContext;
-use crate::sandbox::Cgroups;
 use atoll_bundle::{Digest, remove_tree};
 use atoll_model::InstanceId;
 use atoll_model::build::{BuildOrder, BuildRecipe, DOCKERFILE, SOURCE_FOLDER, SYSTEM_TOOLS};
@@ -98,7 +98,7 @@ pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
 pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupport>) {
     if installed(context).0.is_some()
         && context.config.builds.resources().memory_bytes.is_some()
-        && !Cgroups::find().limits_memory()
+        && !Hierarchy::find().limits_memory()
     {
         tracing::warn!(
             "`host.builds.memory_bytes` has no effect, because this machine has no memory controller for control groups"
@@ -180,9 +180,9 @@ async fn probe(context: &HostContext, has_builder: bool, has_engine: bool) -> Im
         }
     };
     let containers = ProbeResult::of(has_engine, running).await;
-    let sandboxes = std::sync::Arc::clone(&context.runtime.sandboxes);
+    let cgroups = context.runtime.sandboxes.cgroups.of_org(&atoll_model::OrgName::default_org());
     let clean_up = move || {
-        sandboxes.remove(&job);
+        cgroups.remove(&job);
         remove_tree(&folder)
     };
     let _next_probe_reports_it = tokio::task::spawn_blocking(clean_up).await;
@@ -201,6 +201,7 @@ async fn build(context: &HostContext, folder: &Path, job: &InstanceId) -> io::Re
         first_user_id: None,
         environment: Default::default(),
         resources: context.config.builds.resources(),
+        cgroups: Some(context.runtime.sandboxes.cgroups.of_org(&atoll_model::OrgName::default_org())),
         is_probe: true,
     };
     let command = task.command(&context.runtime.launcher, &context.runtime.base_environment)?;

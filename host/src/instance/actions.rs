@@ -9,7 +9,7 @@ use crate::supervisor::{Action, CheckFailure, Event, ProcessKind};
 use atoll_model::{CheckKind, ServiceSpec};
 use rustix::process::Signal;
 use std::process::Command;
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 use std::time::Duration;
 use tracing::warn;
 
@@ -186,9 +186,9 @@ impl Instance {
             self.keep().await;
             return;
         }
-        let (folder, sandboxes) = (self.folder.clone(), Arc::clone(&self.context.runtime.sandboxes));
+        let (folder, cgroups) = (self.folder.clone(), self.cgroups());
         let remove = move || {
-            sandboxes.remove(&instance);
+            cgroups.remove(&instance);
             remove_folder(&folder);
         };
         let _removed = tokio::task::spawn_blocking(remove).await;

@@ -54,6 +54,7 @@ impl Instance {
             first_user_id: first_user_id.map_err(|cause| cause.to_string())?,
             environment: context.storage.builds.environment(self.saved.is_isolated, has_sandbox),
             resources: context.config.builds.resources(),
+            cgroups: Some(self.cgroups()),
             is_probe: false,
         };
         let command = task.command(&context.runtime.launcher, &context.runtime.base_environment);

@@ -11,6 +11,7 @@ use crate::process::first::FirstProcess;
 use crate::secrets;
 use crate::supervisor::Event;
 use crate::templates;
+use crate::volumes::images::FolderId;
 use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{Check, ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
@@ -56,6 +57,8 @@ pub(super) struct PreparedContainer {
     image: LocalImage,
     first_id: Option<u32>,
     facts: ContainerFacts,
+    /// The folder whose volumes the container has mounted.
+    volumes: Option<FolderId>,
 }
 
 /// What an instance learns once its image is there.
@@ -65,6 +68,7 @@ pub(super) struct ContainerFacts {
     /// Paths that its image declares as `VOLUME`, and at which it has none.
     ephemeral_paths: Vec<String>,
     lacks_init: bool,
+    folders: Vec<PathBuf>,
 }
 
 impl Instance {
@@ -95,6 +99,7 @@ impl Instance {
         let saved = &mut self.saved;
         (saved.port, saved.ephemeral_paths, saved.lacks_init) =
             (facts.port, facts.ephemeral_paths, facts.lacks_init);
+        saved.container_folders = facts.folders;
         saved.image_check = facts.check.filter(|_| !saved.is_job);
         self.checks = super::checks_of(saved);
         self.supervisor.set_checks(self.checks.iter().map(super::timing_of).collect());
@@ -159,9 +164,19 @@ impl Instance {
 
 impl PreparedContainer {
     /// Gives the container its volumes, which no other instance uses any more.
-    pub(super) async fn adopt_volumes(self) -> Result<ContainerFacts, String> {
-        let Self { plan, image, first_id, facts } = self;
-        plan.adopt_volumes(&image, first_id).await.map(|()| facts)
+    pub(super) async fn adopt_volumes(
+        mut self,
+        say: &ProgressReporter,
+        mounting: Option<&MountProgress>,
+    ) -> Result<ContainerFacts, StartError> {
+        self.plan.adopt_volumes(&self.image, self.first_id).await?;
+        // The data has got a new disk image, and the container would write to the old one.
+        if self.volumes != mounting.and_then(MountProgress::folder_id) {
+            self.plan.first.set(None);
+            self.plan.tell();
+            self = self.plan.create(self.image, say, mounting).await?;
+        }
+        Ok(self.facts)
     }
 }
 
@@ -177,7 +192,7 @@ impl Plan {
 
     /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there.
     pub(super) async fn carry_out(
-        mut self,
+        self,
         say: &ProgressReporter,
         mounting: Option<&MountProgress>,
     ) -> Result<PreparedContainer, StartError> {
@@ -187,6 +202,16 @@ impl Plan {
         let killed = tokio::task::spawn_blocking(move || kill_strays(INSTANCE_VARIABLE, instance.as_str()));
         let _count = killed.await;
         let image = self.fetch_image(say).await?;
+        self.create(image, say, mounting).await
+    }
+
+    async fn create(
+        mut self,
+        image: LocalImage,
+        say: &ProgressReporter,
+        mounting: Option<&MountProgress>,
+    ) -> Result<PreparedContainer, StartError> {
+        let volumes = mounting.and_then(MountProgress::folder_id);
         let port = image.config.port(&self.spec);
         self.own.entry("PORT".to_owned()).and_modify(|value| *value = port.to_string());
         let around = self.surroundings().await?;
@@ -205,13 +230,16 @@ impl Plan {
         let created = created?;
         let engine = containers.engine().map_err(|error| error.to_string())?;
         let inspected = engine.ask(Method::GET, &format!("/containers/{name}/json"), None).await;
-        let ephemeral_paths = ephemeral_paths(&inspected.map_err(|error| error.to_string())?, &self.spec);
+        let inspected = inspected.map_err(|error| error.to_string())?;
+        let ephemeral_paths = ephemeral_paths(&inspected, &self.spec);
+        let (layer, mut folders) = container::disk::writable_folders(&inspected);
+        folders.extend(layer);
         if let Some(first) = created.first {
             self.wait_for_sidecar(first, say).await?;
         }
         let check = image.config.check(&self.spec);
-        let facts = ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init };
-        Ok(PreparedContainer { plan: self, image, first_id, facts })
+        let facts = ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init, folders };
+        Ok(PreparedContainer { plan: self, image, first_id, facts, volumes })
     }
 
     async fn fetch_image(&self, say: &ProgressReporter) -> Result<LocalImage, StartError> {
@@ -292,7 +320,10 @@ impl Plan {
             let source = source.map_err(|cause| format!("its resolv.conf can't be written: {cause}"))?;
             mounts.push(Mount { source, target: "/etc/resolv.conf".to_owned(), is_writable: false });
         }
+        let cgroups = self.context.runtime.sandboxes.cgroups.of_org(&self.cluster.org);
+        let cgroups = tokio::task::spawn_blocking(move || cgroups.create().is_ok().then_some(cgroups)).await;
         Ok(ContainerEnvironment {
+            cgroups: cgroups.ok().flatten(),
             environment,
             mounts,
             cluster: self.cluster.to_string(),

@@ -3,15 +3,18 @@
 use super::{InstanceSnapshot, Reporter};
 use crate::builds::Builds;
 use crate::config::Config;
-use crate::container::Containers;
+use crate::container::{self, Containers};
+use crate::disk::monitor::DiskMonitor;
 use crate::logs::{Janitor, LogFile, RetiredLogs};
 use crate::metrics::HostMetrics;
+use crate::moves::VolumeStreams;
 use crate::ports::Ports;
+use crate::process::Process;
 use crate::region::Region;
 use crate::sandbox::Sandboxes;
 use crate::secrets::SecretFetcher;
 use crate::sidecars::Sidecars;
-use crate::state::instances_dir;
+use crate::state::{InstanceRecord, instances_dir};
 use crate::volumes::Volumes;
 use crate::volumes::generation::RollbackGuard;
 use crate::workload::Workloads;
@@ -20,6 +23,7 @@ use atoll_model::{InstanceId, RegionName, SiteName};
 use atoll_stats::usage::ProgramSample;
 use atoll_telemetry::Telemetry;
 use atoll_wire::sidecar::Denied;
+use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,6 +42,28 @@ pub(crate) struct HostContext {
 impl HostContext {
     pub(crate) fn folder_of(&self, instance: &InstanceId) -> PathBuf {
         instances_dir(&self.storage.data_dir).join(instance.as_str())
+    }
+
+    /// Kills a program that fills the disk. With time to stop, it would go on writing.
+    pub(crate) async fn kill_program(&self, instance: &InstanceRecord) {
+        let process = if instance.spec.image.is_some() { &instance.container } else { &instance.program };
+        if let Some(process) = process.as_ref().and_then(|saved| Process::adopt(saved.pid, saved.start_time))
+        {
+            process.signal(Signal::KILL);
+        }
+        if instance.spec.image.is_some() {
+            self.runtime.containers.remove(&container::name(&instance.instance)).await;
+        }
+    }
+
+    /// The instances and jobs whose program runs.
+    pub(crate) fn running_instances(&self) -> Vec<InstanceRecord> {
+        let board = self.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
+        board
+            .values()
+            .filter(|shown| shown.saved.program.is_some())
+            .map(|shown| shown.saved.clone())
+            .collect()
     }
 
     /// A log file whose size the janitor bounds.
@@ -65,6 +91,8 @@ pub(crate) struct Storage {
     pub(crate) builds: Arc<Builds>,
     /// The folders that outlive instances.
     pub(crate) volumes: Arc<Volumes>,
+    pub(crate) volume_streams: VolumeStreams,
+    pub(crate) disk: Arc<DiskMonitor>,
     pub(crate) rollback_guard: RollbackGuard,
     /// Requests the secrets of instances.
     pub(crate) ask_secrets: SecretFetcher,

@@ -2,15 +2,22 @@
 //! a bundle. Each start gets a new directory. The volumes are locked last, so that their previous instance serves until
 //! nothing else is missing.
 
+use super::HostContext;
 use super::container::ContainerFacts;
 use super::start_error::StartError;
+use super::volume_image::VolumeResize;
+use super::volumes::MountProgress;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
+use crate::disk::ephemeral::{EphemeralStorage, JOB_VOLUMES};
 use crate::family::kill_strays;
+use crate::state::InstanceRecord;
 use crate::supervisor::{Event, Exit};
 use crate::volumes::{self, VolumeLock};
 use crate::{inspection, secrets, templates};
+use atoll_bundle_replica::ProgressReporter;
 use atoll_model::Volume;
 use atoll_model::external::EgressField;
+use atoll_model::size::format_size;
 use atoll_process::clock;
 use atoll_wire::record::exit::StartFailure;
 use atoll_wire::record::instance::Volumes as VolumeState;
@@ -22,9 +29,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The folder with a job's own volumes, within the instance's folder.
-const OWN_VOLUMES: &str = "volumes";
-
 /// What the program needs before it starts.
 #[derive(Default)]
 pub(super) struct ProgramInputs {
@@ -34,6 +38,9 @@ pub(super) struct ProgramInputs {
     pub(super) volumes: Option<VolumeLock>,
     /// Whether its volumes have the note that a program has served with them.
     pub(super) has_served: bool,
+    /// When to look at the room in its volumes' disk image next, and the last result.
+    pub(super) space_check: Option<tokio::time::Instant>,
+    pub(super) has_full_volumes: bool,
     /// The environment variables that have secrets.
     pub(super) secrets: BTreeMap<String, String>,
     /// The secrets that templates refer to, by name.
@@ -59,12 +66,14 @@ pub(super) struct Preparation {
     /// `None` if the instance has no volumes, or has them already.
     lock: Option<VolumeLock>,
     container: Option<ContainerFacts>,
+    volume_warning: Option<String>,
+    disk_warning: Option<String>,
 }
 
 /// Progress of the preparation.
 pub(super) enum Files {
     /// The files are complete, or can't be provided.
-    Done(Result<Preparation, StartError>),
+    Done(Box<Result<Preparation, StartError>>),
     /// The status text or the state of the volumes has changed.
     News,
 }
@@ -75,7 +84,8 @@ impl PreparationStep {
         let Some(preparing) = preparing else { return std::future::pending().await };
         tokio::select! {
             done = &mut preparing.done => {
-                Files::Done(done.unwrap_or_else(|_panicked| Err("the host failed".to_owned().into())))
+                let done = done.unwrap_or_else(|_panicked| Err("the host failed".to_owned().into()));
+                Files::Done(Box::new(done))
             }
             Ok(()) = preparing.said.changed() => Files::News,
             Ok(()) = preparing.volumes.changed() => Files::News,
@@ -89,24 +99,29 @@ impl PreparationStep {
 }
 
 impl Instance {
+    pub(super) fn ephemeral_storage(&self) -> EphemeralStorage {
+        EphemeralStorage::new(&self.folder, &self.saved)
+    }
+
     /// The program's working directory.
     pub(super) fn working_dir(&self) -> PathBuf {
         match self.saved.spec.bundle {
-            Some(_) => self.folder.join(FILES),
+            Some(_) => self.ephemeral_storage().root().join(FILES),
             None => PathBuf::from(&self.saved.spec.working_dir),
         }
     }
 
     /// Starts to prepare what the program needs. Returns false if it needs nothing.
     pub(super) fn prepare(&mut self) -> bool {
-        let (bundle, uses) = (self.saved.spec.bundle.clone(), self.saved.spec.secrets.clone());
+        let uses = self.saved.spec.secrets.clone();
         let of_egress = secrets::of_egress(&self.saved.spec);
         let (of_service, container) = (self.saved.spec.volumes.clone(), self.container_plan());
         let has_inspection = !self.saved.spec.egress_inspected.is_empty();
         let (inspects_tls, enforced) =
             (self.saved.spec.inspects_tls(), inspection::check(&self.saved.spec, self.saved.is_isolated));
         let of_templates = templates::secrets(&self.saved.spec);
-        if bundle.is_none()
+        if self.saved.spec.bundle.is_none()
+            && self.saved.spec.program_disk_bytes().is_none()
             && of_templates.is_empty()
             && !has_inspection
             && uses.is_empty()
@@ -120,15 +135,16 @@ impl Instance {
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
         let access = volumes::VolumeAccess::of(&self.saved.spec);
-        let size_limits = self.size_limits();
+        let (size_limits, mut resize) = (self.volume_limits(), self.volume_resize());
         let (say, said) = watch::channel(String::new());
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let (context, cluster) = (Arc::clone(&self.context), self.saved.cluster.clone());
         let (folder, instance) = (self.folder.clone(), self.saved.instance.clone());
-        let is_built = self.saved.spec.built.is_some() && self.saved.build.is_none() && container.is_none();
+        let (record, cancellation) = (self.saved.clone(), stop.clone());
         let prepared = async move {
             enforced?;
+            context.storage.disk.check_start(&instance)?;
             if inspects_tls {
                 inspection::prepare(folder.clone()).await?;
             }
@@ -147,39 +163,38 @@ impl Instance {
                     .await?;
                 }
             }
-            match &mounting {
-                Some(mounting) => drop(mounting.find(&say).await?),
+            let is_usable = match &mounting {
+                Some(mounting) => mounting.find(&say).await?,
                 None => {
                     let created = folders.iter().try_for_each(|folder| volumes::create(folder, access));
-                    created.map_err(|error| error.to_string())?;
+                    created.map(|()| true).map_err(|error| error.to_string())?
                 }
-            }
-            volumes::size::room(&size_limits).await.map_err(|full| full.to_string())?;
-            if let Some(bundle) = bundle {
-                // Processes that an earlier start left behind must not write into the new folder.
-                let before = move || {
-                    kill_strays(INSTANCE_VARIABLE, instance.as_str());
-                };
-                context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FILES, before).await?;
-                if is_built {
-                    let files = folder.join(FILES);
-                    let relocated = tokio::task::spawn_blocking(move || atoll_bundle::relocate(&files)).await;
-                    relocated.map_err(|cause| cause.to_string())?.map_err(|error| error.to_string())?;
-                }
+            };
+            let image_bytes = mounting.as_ref().and_then(MountProgress::image_bytes);
+            volumes::size::room(&volumes::size::unenforced(size_limits, image_bytes))
+                .await
+                .map_err(|full| full.to_string())?;
+            let disk_warning = unpack_files(&context, &record, &say).await?;
+            if let Some(resize) = resize.as_mut().filter(|_| is_usable) {
+                resize.begin(&say, cancellation).await?;
             }
             let container = match container {
                 Some(plan) => Some(plan.carry_out(&say, mounting.as_ref()).await?),
                 None => None,
             };
-            let lock = match &mounting {
+            let mut lock = match &mounting {
                 Some(mounting) => mounting.lock(&say).await?,
                 None => None,
             };
+            if let Some(resize) = &mut resize {
+                lock = resize.finish(lock).await?;
+            }
             let container = match container {
-                Some(prepared) => Some(prepared.adopt_volumes().await?),
+                Some(prepared) => Some(prepared.adopt_volumes(&say, mounting.as_ref()).await?),
                 None => None,
             };
-            Ok(Preparation { lock, container })
+            let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);
+            Ok(Preparation { lock, container, volume_warning, disk_warning })
         };
         let done = tokio::spawn(async move {
             tokio::select! {
@@ -215,7 +230,8 @@ impl Instance {
             }
             Files::Done(done) => {
                 self.inputs.preparing = None;
-                let done = done.map(|Preparation { lock, container }| {
+                let done = done.map(|Preparation { lock, container, volume_warning, disk_warning }| {
+                    (self.saved.volume_warning, self.saved.disk_warning) = (volume_warning, disk_warning);
                     self.inputs.volumes = lock.or_else(|| self.inputs.volumes.take());
                     self.saved.has_new_volumes = false;
                     if let Some(facts) = container {
@@ -244,7 +260,7 @@ impl Instance {
     pub(super) fn volume_folder(&self, volume: &Volume) -> PathBuf {
         match &self.saved.volumes {
             Some(set) => self.context.storage.volumes.path(set, volume),
-            None => self.folder.join(OWN_VOLUMES).join(volume.name.as_str()),
+            None => self.folder.join(JOB_VOLUMES).join(volume.name.as_str()),
         }
     }
 
@@ -298,4 +314,35 @@ impl Instance {
             ..Exit::default()
         })
     }
+}
+
+/// Makes a new working directory. Returns a warning about its limit.
+async fn unpack_files(
+    context: &HostContext,
+    record: &InstanceRecord,
+    say: &ProgressReporter,
+) -> Result<Option<String>, String> {
+    let (instance, spec) = (record.instance.clone(), &record.spec);
+    let storage = EphemeralStorage::new(&context.folder_of(&instance), record);
+    let (root, limit_bytes, uses_images) =
+        (storage.root(), storage.limit_bytes, context.config.hard_disk_limits);
+    let reset = tokio::task::spawn_blocking(move || storage.reset(uses_images))
+        .await
+        .map_err(|cause| cause.to_string())?;
+    let warning = reset.map_err(|cause| format!("its folder can't be made: {cause}"))?;
+    let Some(bundle) = &spec.bundle else { return Ok(warning) };
+    // Processes that an earlier start left behind must not write into the new folder.
+    let before = move || {
+        kill_strays(INSTANCE_VARIABLE, instance.as_str());
+    };
+    let result = context.storage.bundles.prepare(&record.cluster, bundle, say, &root, FILES, before).await;
+    result.map_err(|error| match limit_bytes.map(format_size) {
+        Some(limit) => format!("{error} (its files count toward its `resources.disk` of {limit})"),
+        None => error,
+    })?;
+    if spec.built.is_some() && record.build.is_none() && spec.image.is_none() {
+        let relocated = tokio::task::spawn_blocking(move || atoll_bundle::relocate(&root.join(FILES))).await;
+        relocated.map_err(|cause| cause.to_string())?.map_err(|error| error.to_string())?;
+    }
+    Ok(warning)
 }

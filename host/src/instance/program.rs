@@ -3,8 +3,10 @@
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report, job_exit};
+use crate::cgroups::{HOST_OUT_OF_MEMORY, OomCause, OrgCgroups};
 use crate::check::Target;
 use crate::container::over_memory;
+use crate::disk::DiskPressure;
 use crate::family::{ProcessFamily, end_strays, kill_strays};
 use crate::network::write_resolv_conf;
 use crate::process::first::FirstProcess;
@@ -188,6 +190,10 @@ impl Instance {
         move || if makes_image { Ok(None) } else { sandboxes.prepare(&occupant) }
     }
 
+    pub(super) fn cgroups(&self) -> OrgCgroups {
+        self.context.runtime.sandboxes.cgroups.of_org(&self.saved.cluster.org)
+    }
+
     /// Who its sandbox is for.
     pub(super) fn occupant(&self) -> SandboxSpec {
         let saved = &self.saved;
@@ -197,6 +203,7 @@ impl Instance {
             instance: saved.instance.clone(),
             folder: self.folder.clone(),
             working_dir: self.working_dir(),
+            temporary: self.ephemeral_storage().temporary(),
             program: saved.spec.run.first().map(PathBuf::from).filter(|program| program.is_absolute()),
             volumes: saved
                 .spec
@@ -300,7 +307,8 @@ impl Instance {
         self.leave_network();
         // In its own network, nobody else can have the port.
         let was_well = self.supervisor.checks_pass() || self.has_own_network();
-        let (sandboxes, limit) = (Arc::clone(&self.context.runtime.sandboxes), self.resources().memory_bytes);
+        let (context, storage) = (Arc::clone(&self.context), self.ephemeral_storage());
+        let (cgroups, limit) = (self.cgroups(), self.resources().memory_bytes);
         let limit = limit.filter(|_| !self.saved.separated.is_empty());
         let family = self.program.target.take().map(|target| target.family().clone());
         let stop_until = self.program.stop_until.take();
@@ -313,23 +321,36 @@ impl Instance {
             let known = family.map_or(0, |family| end_strays(&family, grace));
             let strays = known + kill_strays(INSTANCE_VARIABLE, instance.as_str());
             let mut tail = log.tail_since(mark);
-            let exceeded = limit.filter(|_| sandboxes.ran_out_of_memory(&instance));
+            let oom_cause = cgroups.oom_cause(&instance);
+            let exceeded = limit.filter(|_| oom_cause == Some(OomCause::OwnLimit));
             let take = |file: PathBuf| {
                 std::fs::read_to_string(&file).and_then(|text| std::fs::remove_file(&file).map(|()| text))
             };
             let mut oom_kill = oom_file.and_then(|file| take(file).ok()).unwrap_or_default();
-            if let Some(limit) = exceeded {
-                oom_kill = over_memory("", limit);
+            if oom_cause.is_some() {
+                oom_kill =
+                    exceeded.map_or_else(|| HOST_OUT_OF_MEMORY.to_owned(), |limit| over_memory("", limit));
                 tail.push_str(&format!("it was killed: {oom_kill}"));
             }
-            sandboxes.remove(&instance);
-            (tail, !was_well && procfs::is_taken(port), strays, exceeded, oom_kill)
+            cgroups.remove(&instance);
+            let is_tight = context.config.hard_disk_limits
+                && DiskPressure::at(&context.storage.data_dir) > DiskPressure::None;
+            let eviction = context.storage.disk.program_ended(&instance, &storage, is_tight);
+            (tail, !was_well && procfs::is_taken(port), strays, exceeded, oom_kill, eviction)
         };
-        let (mut tail, port_taken, strays, exceeded_memory, oom_kill) =
+        let (mut tail, port_taken, strays, exceeded_memory, mut oom_kill, eviction) =
             tokio::task::spawn_blocking(look).await.unwrap_or_default();
         self.program.generation_watch = None;
         if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
             tail.push_str(&format!("\natoll: {full}\n"));
+        }
+        if oom_kill == HOST_OUT_OF_MEMORY && !self.has_container() {
+            self.append_output(format!("atoll: a process was killed: {oom_kill}\n")).await;
+        }
+        if let Some(cause) = eviction {
+            oom_kill.clear();
+            tail.push_str(&format!("\natoll: {cause}\n"));
+            self.append_output(format!("atoll: {cause}\n")).await;
         }
         if is_killed || (strays > 0 && is_overdue()) {
             self.note_kill().await;

@@ -86,7 +86,7 @@ impl Instance {
         self.append_output(line).await;
     }
 
-    async fn append_output(&mut self, line: String) {
+    pub(super) async fn append_output(&mut self, line: String) {
         let path = self.output.log.path().to_owned();
         let append = move || {
             OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(line.as_bytes())

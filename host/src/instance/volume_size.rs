@@ -1,12 +1,11 @@
 //! Ends a program whose volume is full, before it fills the disk that others use too. It does not start again until the
 //! volume has room.
 
-use super::Instance;
-use crate::container;
-use crate::process::Process;
+use super::{Instance, saved_process};
+use crate::disk::ephemeral;
+use crate::state::InstanceRecord;
 use crate::supervisor::Event;
 use crate::volumes::size::{self, SizeLimit, VolumeFull};
-use rustix::process::Signal;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -14,22 +13,40 @@ use tokio::sync::oneshot;
 pub(super) type SizeWatch = oneshot::Receiver<VolumeFull>;
 
 impl Instance {
-    /// The limits of those volumes that have one.
-    pub(super) fn size_limits(&self) -> Vec<SizeLimit> {
+    /// The limits of all its volumes.
+    pub(super) fn volume_limits(&self) -> Vec<SizeLimit> {
         let limits = self.saved.spec.volumes.iter().map(|volume| SizeLimit {
-            name: volume.name.clone(),
+            name: Some(volume.name.clone()),
             folder: self.volume_folder(volume),
             size_bytes: volume.size_bytes,
             host_bytes: self.context.config.volume_bytes_max,
+            has_slack: self.context.config.hard_disk_limits,
         });
-        limits.filter(|limit| limit.bytes().is_some()).collect()
+        limits.collect()
+    }
+
+    /// The limits that no disk image enforces.
+    fn measured_limits(&self) -> Vec<SizeLimit> {
+        let image = self.saved.volumes.as_ref().map(|set| self.context.storage.volumes.image_of(set));
+        let storage = self.ephemeral_storage();
+        let own = SizeLimit {
+            name: None,
+            folder: storage.root(),
+            size_bytes: storage.limit_bytes,
+            host_bytes: None,
+            has_slack: false,
+        };
+        let mut limits = size::unenforced(self.volume_limits(), image.and_then(|image| image.size_bytes()));
+        limits.extend(size::unenforced(vec![own], ephemeral::image(&self.folder).size_bytes()));
+        limits
     }
 
     pub(super) fn watch_volume_sizes(&mut self) {
-        let limits = self.size_limits();
+        self.inputs.space_check = self.saved.volumes.as_ref().map(|_| tokio::time::Instant::now());
+        let limits = self.measured_limits();
         let Some(process) = self.program.process.as_ref().filter(|_| !limits.is_empty()) else { return };
-        let (pid, start_time, context) = (process.pid(), process.start_time(), Arc::clone(&self.context));
-        let container = self.has_container().then(|| container::name(&self.saved.instance));
+        let record = InstanceRecord { program: saved_process(Some(process)), ..self.saved.clone() };
+        let context = Arc::clone(&self.context);
         let (cluster, (mut report, watch)) = (self.saved.cluster.clone(), oneshot::channel());
         self.program.size_watch = Some(watch);
         self.tasks.spawn(async move {
@@ -40,13 +57,7 @@ impl Instance {
             tracing::warn!(%cluster, %full, "a program is killed");
             if report.send(full).is_ok() {
                 context.reporting.metrics.volumes_full.inc();
-                // With time to stop, it would go on writing.
-                match container {
-                    Some(name) => context.runtime.containers.remove(&name).await,
-                    None => Process::adopt(pid, start_time)
-                        .iter()
-                        .for_each(|process| process.signal(Signal::KILL)),
-                }
+                context.kill_program(&record).await;
             }
             Event::Tick
         });

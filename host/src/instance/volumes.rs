@@ -4,6 +4,7 @@ use super::Instance;
 use crate::container;
 use crate::supervisor::{Event, View};
 use crate::volumes::generation::RollbackGuard;
+use crate::volumes::images::FolderId;
 use crate::volumes::{Claim, VolumeAccess, VolumeError, VolumeLock, Volumes};
 use atoll_bundle_replica::ProgressReporter;
 use atoll_wire::node::LatestBackup;
@@ -56,6 +57,14 @@ impl MountProgress {
             self.enter(first_state(self.is_held), say, String::new());
         }
         Ok(is_usable)
+    }
+
+    pub(super) fn folder_id(&self) -> Option<FolderId> {
+        self.volumes.folder_id(&self.claim.set)
+    }
+
+    pub(super) fn image_bytes(&self) -> Option<u64> {
+        self.volumes.image_of(&self.claim.set).size_bytes()
     }
 
     /// Takes the volumes if neither an instance nor a move has them.

@@ -95,7 +95,9 @@ impl Session {
         self.volumes.begin_receiving(&identity)?;
         let (folder, keeps_owners) =
             (self.volumes.folder_of(&self.set), rustix::process::geteuid().is_root());
-        self.receiver = Some(Receiver::new(&folder, &names(&identity), keeps_owners, self.keep_free_bytes)?);
+        let keep_free_bytes =
+            if self.volumes.image_of(&self.set).exists() { 0 } else { self.keep_free_bytes };
+        self.receiver = Some(Receiver::new(&folder, &names(&identity), keeps_owners, keep_free_bytes)?);
         Ok(keeps_owners)
     }
 

@@ -26,7 +26,9 @@ pub(crate) fn give(folder: &Path, user: u32) -> io::Result<()> {
     }
     give_below(folder, user)?;
     lchown(folder, Some(user), Some(user))?;
-    fs::write(note, user.to_string())
+    // The note only saves time, and a full volume has no room for it.
+    let _is_repeated = fs::write(note, user.to_string()).is_err();
+    Ok(())
 }
 
 /// Notes that others write into a folder, so that the next sandbox looks at all of it.

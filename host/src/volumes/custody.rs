@@ -6,7 +6,7 @@
 use super::identity::{self, Identity};
 use super::{VolumeAccess, VolumeError, Volumes, create, disk, missing};
 use atoll_model::ObjectId;
-use atoll_process::files::{private_dir, write_atomic};
+use atoll_process::files::write_atomic;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -32,13 +32,14 @@ impl Volumes {
         let (_alone, folder) = (self.alone(), self.folder_of(set));
         let mut identity = self.identity_of(set)?;
         identity.names.extend(Identity::of_folder(set, &folder).map_err(disk(&folder))?.names);
-        Ok(identity)
+        Ok(Identity { image_bytes: self.image_of(set).size_bytes(), ..identity })
     }
 
     /// Makes the empty folder for a copy.
     pub(crate) fn begin_receiving(&self, identity: &Identity) -> Result<(), VolumeError> {
         self.upgrade();
         let folder = self.folder_of(&identity.set);
+        self.attach(&identity.set).map_err(disk(&folder))?;
         if matches!(inactive_identity(&folder), Some(INCOMING | RECEIVED)) {
             self.discard(&identity.set)?;
         }
@@ -47,7 +48,7 @@ impl Volumes {
             return Err(VolumeError::Occupied(folder));
         }
         let json = serde_json::to_vec(identity).map_err(io::Error::from).map_err(disk(&folder))?;
-        private_dir(&folder)
+        self.create_empty(&identity.set, identity.image_bytes)
             .and_then(|()| write_atomic(&folder.join(INCOMING), &json, 0o600))
             .map_err(disk(&folder))?;
         File::open(&self.folder).and_then(|above| above.sync_all()).map_err(disk(&folder))?;
@@ -108,7 +109,12 @@ impl Volumes {
         {
             let _alone = self.alone();
             if inactive_identity(&folder).is_some() && !folder.join(identity::FILE).exists() {
-                fs::rename(&folder, &doomed).map_err(disk(&folder))?;
+                let result = if self.image_of(set).exists() {
+                    self.remove_image(set)
+                } else {
+                    fs::rename(&folder, &doomed)
+                };
+                result.map_err(disk(&folder))?;
             }
         }
         atoll_bundle::remove_tree(&doomed).map_err(disk(&doomed))
@@ -118,8 +124,7 @@ impl Volumes {
     pub(crate) fn set_aside(&self, set: &ObjectId, new: &ObjectId) -> Result<(), VolumeError> {
         let (_alone, old_folder, folder) = (self.alone(), self.folder_of(set), self.folder_of(new));
         if inactive_identity(&old_folder).is_some() {
-            let renamed = fs::rename(&old_folder, &folder);
-            renamed.and_then(|()| File::open(&self.folder)?.sync_all()).map_err(disk(&folder))?;
+            self.rename(set, new).map_err(disk(&folder))?;
         }
         let Some(name) = inactive_identity(&folder) else { return self.identity_of(new).map(drop) };
         let rewrite = || {

@@ -30,6 +30,9 @@ pub(crate) struct Identity {
     /// The id of a backup that has newer data. It keeps the volumes out of use until their owner decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_backup: Option<String>,
+    /// In a move, the size of the source's disk image, so that the copy gets one at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_bytes: Option<u64>,
 }
 
 impl Identity {
@@ -42,6 +45,7 @@ impl Identity {
             had_files: false,
             generation: Some(0),
             newer_backup: None,
+            image_bytes: None,
         }
     }
 

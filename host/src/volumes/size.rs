@@ -1,11 +1,13 @@
-//! Keeps volumes within their `size`.
+//! Keeps folders within a limit that no disk image enforces.
 //!
-//! Few file systems have quotas for folders, so volumes are measured, as a container's own files are. A walk is slow and
+//! Few file systems have quotas for folders, so they are measured, as a container's own files are. A walk is slow and
 //! a look at the disk's free space is not: the look decides when to walk before it is time.
 
-use crate::disk_usage::disk_usage;
+use crate::disk::image::slack_bytes;
+use crate::disk::usage::{disk_usage, image_usage};
 use atoll_model::VolumeName;
 use atoll_model::size::format_size;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,31 +21,57 @@ const PAUSE_FACTORS: (u32, u32) = (50, 2);
 /// The limit of one volume.
 #[derive(Debug, Clone)]
 pub(crate) struct SizeLimit {
-    pub name: VolumeName,
+    /// `None` for the folder with a program's own files.
+    pub name: Option<VolumeName>,
     pub folder: PathBuf,
     /// Its own `size`, and the host's limit for all volumes.
     pub size_bytes: Option<u64>,
     pub host_bytes: Option<u64>,
+    /// Whether a `size` allows as much as a disk image of it holds, because the data may come from a full one.
+    pub has_slack: bool,
 }
 
 /// A volume that holds more than it may. The message is for the app's developer.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("volume `{name}` is full: it has {}, more than {}", format_size(*used_bytes), remedy(*limit_bytes, *is_own))]
 pub(crate) struct VolumeFull {
-    name: VolumeName,
+    name: Option<VolumeName>,
     used_bytes: u64,
     limit_bytes: u64,
     is_own: bool,
 }
 
-fn remedy(limit_bytes: u64, is_own: bool) -> String {
-    let limit = format_size(limit_bytes);
-    match is_own {
-        true => format!("its `size` of {limit}. Raise that in atoll.toml, and deploy"),
-        false => {
-            format!("the host's limit of {limit} (`host.volume_bytes_max`). Ask the operator to raise that")
+impl fmt::Display for VolumeFull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [used, limit] = [self.used_bytes, self.limit_bytes].map(format_size);
+        let Some(name) = &self.name else {
+            return write!(
+                f,
+                "its folder and /tmp have {used}, more than its `resources.disk` of {limit}. Raise that, or add a volume"
+            );
+        };
+        write!(f, "volume `{name}` is full: it has {used}, more than ")?;
+        match self.is_own {
+            true => write!(f, "its `size` of {limit}. Raise that in atoll.toml, and deploy"),
+            false => write!(
+                f,
+                "the host's limit of {limit} (`host.volume_bytes_max`). Ask the operator to raise that"
+            ),
         }
     }
+}
+
+/// The size of the disk image for a set with these volumes; `None` unless each has a `size`.
+pub(crate) fn image_bytes(volumes: &[SizeLimit]) -> Option<u64> {
+    let sum = volumes
+        .iter()
+        .try_fold(0_u64, |sum, volume| sum.checked_add(volume.size_bytes.and_then(|_| volume.bytes())?));
+    sum.filter(|bytes| *bytes > 0)
+}
+
+/// The limits that must be measured, given the size of their disk image. Several volumes share theirs.
+pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, image_bytes: Option<u64>) -> Vec<SizeLimit> {
+    limits.retain(|limit| limit.bytes().is_some_and(|bytes| image_bytes.is_none_or(|image| bytes < image)));
+    limits
 }
 
 impl SizeLimit {
@@ -55,9 +83,12 @@ impl SizeLimit {
     /// The bytes that can still be written. Blocks.
     pub(crate) fn room(&self) -> Result<u64, VolumeFull> {
         let limit_bytes = self.bytes().unwrap_or(u64::MAX);
-        let used_bytes = disk_usage(&self.folder);
+        let (used_bytes, slack) = match self.has_slack && self.size_bytes.is_some() {
+            true => (image_usage(&self.folder), slack_bytes(limit_bytes)),
+            false => (disk_usage(&self.folder), 0),
+        };
         let is_own = self.size_bytes == Some(limit_bytes);
-        limit_bytes.checked_sub(used_bytes).ok_or_else(|| VolumeFull {
+        limit_bytes.saturating_add(slack).checked_sub(used_bytes).ok_or_else(|| VolumeFull {
             name: self.name.clone(),
             used_bytes,
             limit_bytes,
@@ -116,12 +147,15 @@ mod tests {
         std::fs::write(folder.path().join("rows"), vec![1; 2 << 20]).unwrap();
         let limit = |size_bytes, host_bytes| {
             [SizeLimit {
-                name: "data".parse().unwrap(),
+                name: "data".parse().ok(),
                 folder: folder.path().to_owned(),
                 size_bytes,
                 host_bytes,
+                has_slack: false,
             }]
         };
+        let [of_image] = limit(Some(1 << 20), None).map(|limit| SizeLimit { has_slack: true, ..limit });
+        assert_eq!(of_image.room().unwrap(), 128 << 10);
         assert_eq!(room(&limit(Some(3 << 20), Some(4 << 20))).await.unwrap(), 1 << 20);
         assert!(exceeded(&limit(Some(1 << 20), Some(4 << 20))).await.to_string().contains("its `size` of 1"));
         assert!(
@@ -130,6 +164,11 @@ mod tests {
                 .to_string()
                 .contains("host.volume_bytes_max")
         );
+        for (empty_files, fits) in [(500, true), (2_000, false)] {
+            (0..empty_files)
+                .for_each(|name| std::fs::write(folder.path().join(name.to_string()), "").unwrap());
+            assert_eq!(of_image.room().is_ok(), fits);
+        }
     }
 
     #[test]

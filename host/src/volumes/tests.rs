@@ -122,3 +122,25 @@ fn an_earlier_copy_of_the_disk_stays_outdated_until_its_owner_decides() {
     assert!(!is_outdated(latest(5)), "an earlier version has written it");
     assert_eq!(volumes.next_generation(set, &latest(5)), Some(6));
 }
+
+#[test]
+fn an_interrupted_switch_to_an_image_loses_nothing() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let (volumes, claim) = (Volumes::new(data_dir.path()), claim(1, true));
+    volumes.provide(&claim).unwrap();
+    let (image, rows) =
+        (volumes.image_of(&claim.set), volumes.path(&claim.set, &claim.volumes[0]).join("rows"));
+    fs::write(&rows, "1").unwrap();
+    let (replaced, staging) =
+        (image.folder.with_extension("replaced"), image.file.with_file_name(".staging-1.img"));
+    fs::write(&staging, "").and_then(|()| fs::rename(&image.folder, &replaced)).unwrap();
+    volumes.attach_all();
+    assert!(rows.exists() && !staging.exists());
+
+    fs::write(&image.file, "").unwrap();
+    assert!(volumes.provide(&claim).unwrap_err().to_string().contains("both have data"));
+    fs::rename(&image.folder, &replaced).unwrap();
+    volumes.attach_all();
+    assert!(matches!(volumes.provide(&claim), Err(VolumeError::Missing { .. })), "it can't be mounted");
+    assert!(replaced.exists() && !rows.parent().unwrap().exists());
+}

@@ -97,7 +97,8 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     if spec.backup.keep.is_some_and(|keep| !BackupSpec::KEEP.contains(&keep)) {
         faults.add(at("backup.keep"), "a service keeps 1 to 365 backups");
     }
-    if spec.image.is_none() && !spec.container.is_default() {
+    let settings = atoll_model::ContainerSpec { disk_bytes: None, ..spec.container.clone() };
+    if spec.image.is_none() && !settings.is_default() {
         faults.add(at("container"), "it has no image, and so no container");
     }
     for (key, what) in spec.container_faults() {

@@ -342,8 +342,8 @@ pub(crate) const RESOURCES: KeyTable = key_table! {
     }
     "disk" {
         example: r#"disk = "2GiB""#,
-        default: "8 GiB",
-        text: "What a container may write outside its volumes. Beyond it, the container is killed and starts afresh",
+        default: "8 GiB for a container, and no limit for a program",
+        text: "What it may write outside its volumes: see [disk limits](../operate/scheduling.md#disk-limits)",
     }
     "shm" {
         example: r#"shm = "256MiB""#,

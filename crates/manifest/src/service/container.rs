@@ -10,7 +10,7 @@ use atoll_model::size::parse_size;
 use atoll_model::{ServiceSpec, Volume};
 
 const KEYS: &[&str] = &["entrypoint", "args", "read_only", "user", "working_dir", "init", "mount"];
-const RESOURCE_KEYS: &[&str] = &["disk", "shm"];
+const RESOURCE_KEYS: &[&str] = &["shm"];
 
 pub(super) fn read(
     service: &Section<'_, '_>,
@@ -20,6 +20,11 @@ pub(super) fn read(
     // `image::read_resources` reports one that is no table.
     let resources = service.get("resources").filter(|value| value.get_ref().is_table());
     let resources = resources.and_then(|_| service.table("resources", problems));
+    let [disk_bytes, shm_bytes] = ["disk", "shm"].map(|key| {
+        let table = resources.as_ref()?;
+        let (text, at) = table.string(key, problems)?;
+        parse_size(&text).map_err(|what| problems.add(at, &table.path_of(key), what)).ok()
+    });
     if !is_container(service) {
         for (table, keys) in [(Some(service), KEYS), (resources.as_ref(), RESOURCE_KEYS)] {
             for (table, key, at) in keys.iter().filter_map(|key| Some((table?, key, table?.span_of(key)?))) {
@@ -30,7 +35,7 @@ pub(super) fn read(
                 );
             }
         }
-        return ContainerSpec::default();
+        return ContainerSpec { disk_bytes, ..ContainerSpec::default() };
     }
     let [entrypoint, args] = ["entrypoint", "args"].map(|key| match service.get(key)?.get_ref().as_array() {
         Some(words) if words.is_empty() => Some(Vec::new()),
@@ -40,11 +45,6 @@ pub(super) fn read(
         ["read_only", "init"].map(|key| service.get(key).and_then(|_| service.boolean(key, problems)));
     let [user, working_dir, stop_signal] =
         ["user", "working_dir", "stop_signal"].map(|key| service.string(key, problems).map(|(text, _)| text));
-    let [disk_bytes, shm_bytes] = ["disk", "shm"].map(|key| {
-        let table = resources.as_ref()?;
-        let (text, at) = table.string(key, problems)?;
-        parse_size(&text).map_err(|what| problems.add(at, &table.path_of(key), what)).ok()
-    });
     let mounts = service.tables("mount", problems);
     ContainerSpec {
         read_only: read_only.filter(|is_set| *is_set),

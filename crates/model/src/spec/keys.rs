@@ -376,6 +376,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         default: "what the host has",
         text: "CPU, memory and process limits of an instance",
         restarts: fields!(resources, container.disk_bytes, container.shm_bytes),
+        needs: &[Requirement {
+            feature: Feature("program-disk-limit"),
+            scope: Scope::OwnHosts,
+            field: "resources.disk",
+            is_used: |spec| spec.program_disk_bytes().is_some(),
+        }],
     }
     "host_selector" {
         example: r#"host_selector = "disk = nvme""#,

@@ -427,7 +427,7 @@ pub struct CheckEngine {}
 /// Asks for the state of the node's machine and connections. The answer is a Health.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadHealth {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Health {
     /// The machine's own time, without the mesh's correction, ms since 1970.
     #[prost(uint64, tag = "1")]
@@ -572,7 +572,7 @@ pub mod host_network {
     }
 }
 /// What could not be measured is absent.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Machine {
     /// The data folder.
     #[prost(string, tag = "1")]
@@ -591,6 +591,12 @@ pub struct Machine {
     /// Of the process's cgroup, or of the machine.
     #[prost(message, optional, tag = "6")]
     pub memory_bytes: ::core::option::Option<Resource>,
+    /// The services that take most of the folder's filesystem, each with its bytes.
+    #[prost(btree_map = "string, uint64", tag = "7")]
+    pub disk_users: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Resource {

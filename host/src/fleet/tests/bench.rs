@@ -186,6 +186,8 @@ impl Bench {
                         Box::pin(std::future::ready(Some(latest)))
                     }),
                 ),
+                volume_streams: crate::moves::VolumeStreams::new(Arc::clone(&volumes), 0, metrics.clone()),
+                disk: Arc::default(),
                 volumes,
                 ask_secrets: secrets(&self.control, &["db"]),
             },

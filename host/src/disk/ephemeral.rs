@@ -1,0 +1,74 @@
+//! The files of an instance that don't outlive its program: its working directory and its `/tmp`. All functions block.
+
+use super::image::{DiskImage, Provisioning};
+use super::usage::{changed_since, disk_usage};
+use crate::state::InstanceRecord;
+use atoll_bundle::remove_tree;
+use atoll_process::files::private_dir;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+pub(crate) const FILES: &str = "files";
+const TEMPORARY: &str = "tmp";
+/// The folder with both, if the program has `resources.disk`.
+const LIMITED: &str = "disk";
+/// The folder with a job's own volumes.
+pub(crate) const JOB_VOLUMES: &str = "volumes";
+
+/// Where an instance has such files.
+#[derive(Debug, Clone)]
+pub(crate) struct EphemeralStorage {
+    folder: PathBuf,
+    pub limit_bytes: Option<u64>,
+}
+
+impl EphemeralStorage {
+    /// `folder` is the instance's.
+    pub(crate) fn new(folder: &Path, instance: &InstanceRecord) -> Self {
+        Self { folder: folder.to_owned(), limit_bytes: instance.spec.program_disk_bytes() }
+    }
+
+    /// The parent of [`FILES`].
+    pub(crate) fn root(&self) -> PathBuf {
+        if self.limit_bytes.is_some() { self.folder.join(LIMITED) } else { self.folder.clone() }
+    }
+
+    pub(crate) fn temporary(&self) -> PathBuf {
+        self.root().join(TEMPORARY)
+    }
+
+    /// Empties a folder with a limit for the next start. Returns a warning if the limit can only be measured.
+    pub(crate) fn reset(&self, uses_images: bool) -> io::Result<Option<String>> {
+        let Some(limit_bytes) = self.limit_bytes else { return Ok(None) };
+        self.discard()?;
+        let failure =
+            uses_images.then(|| image(&self.folder).create(limit_bytes, Provisioning::Thin).err()).flatten();
+        private_dir(&self.root())?;
+        Ok(failure.map(|cause| {
+            format!("it is killed beyond its `resources.disk`, instead of getting an error: {cause}")
+        }))
+    }
+
+    /// Frees the space, after the program has ended.
+    pub(crate) fn discard(&self) -> io::Result<()> {
+        image(&self.folder).remove()?;
+        [LIMITED, FILES, TEMPORARY].iter().try_for_each(|name| remove_tree(&self.folder.join(name)))
+    }
+
+    /// The space that a restart would free: the deployed files don't count.
+    pub(crate) fn written_bytes(&self, instance: &InstanceRecord) -> u64 {
+        let deployed_bytes = instance.spec.bundle.as_ref().map_or(0, |bundle| bundle.size);
+        let own_bytes = match image(&self.folder).file.metadata() {
+            Ok(metadata) => (metadata.blocks() * 512).saturating_sub(deployed_bytes),
+            Err(_) => changed_since(&self.root().join(FILES), instance.started_ms)
+                .saturating_add(disk_usage(&self.temporary())),
+        };
+        own_bytes.saturating_add(disk_usage(&self.folder.join(JOB_VOLUMES)))
+    }
+}
+
+/// The image that an instance's folder may have.
+pub(crate) fn image(folder: &Path) -> DiskImage {
+    DiskImage::at(folder.join(LIMITED))
+}

@@ -1,0 +1,120 @@
+//! Chooses what to evict when the disk is nearly full. Nothing is chosen whose end would not help.
+
+use super::{DiskPressure, DiskSpace};
+use atoll_model::{ObjectId, OrgName};
+use std::collections::BTreeMap;
+
+/// What a program may add to its volumes after an eviction, so that its owner can start it and delete data.
+const CLEANUP_BYTES: u64 = 32 << 20;
+
+/// Follows what each organization has written outside its volumes.
+#[derive(Debug, Default)]
+pub(crate) struct EphemeralGrowth {
+    /// The least totals since the reserve was touched.
+    baseline: BTreeMap<OrgName, u64>,
+}
+
+impl EphemeralGrowth {
+    /// The position of the largest writer of the organization with the most bytes. One that has not grown into the
+    /// reserve counts only if it holds more than all of that.
+    pub(crate) fn victim(&mut self, writers: &[(&OrgName, u64)], space: DiskSpace) -> Option<usize> {
+        let (mut totals, reserve) = (BTreeMap::<_, u64>::new(), space.reserve_bytes());
+        for (org, bytes) in writers {
+            let total = totals.entry(*org).or_default();
+            *total = total.saturating_add(*bytes);
+        }
+        let earlier = |org| self.baseline.get(org).filter(|_| space.pressure() > DiskPressure::None);
+        self.baseline = totals
+            .iter()
+            .map(|(org, total)| ((*org).clone(), *earlier(*org).unwrap_or(total).min(total)))
+            .collect();
+        totals.retain(|org, total| *total > reserve || *total - self.baseline[*org] > reserve / 8);
+        let (org, _) = totals.into_iter().max_by_key(|(_, total)| *total)?;
+        (0..writers.len()).filter(|index| writers[*index].0 == org).max_by_key(|index| writers[*index].1)
+    }
+}
+
+/// Follows the volumes that have no disk image. Their data stays, so only their growth is a reason to stop a program.
+#[derive(Debug, Default)]
+pub(crate) struct VolumeGrowth {
+    /// The sizes from before the reserve was touched, or the first ones: a restored or moved set has not grown.
+    baseline: BTreeMap<ObjectId, u64>,
+    /// The sizes after evictions; `None` until the next measurement, because a program writes until it has ended.
+    at_eviction: BTreeMap<ObjectId, Option<u64>>,
+}
+
+impl VolumeGrowth {
+    pub(crate) fn observe(&mut self, sizes: &BTreeMap<ObjectId, u64>, is_under_pressure: bool) {
+        if !is_under_pressure {
+            *self = Self::default();
+        }
+        self.baseline =
+            sizes.iter().map(|(set, size)| (set.clone(), *self.baseline.get(set).unwrap_or(size))).collect();
+        for (set, size) in &mut self.at_eviction {
+            *size = size.or_else(|| sizes.get(set).copied());
+        }
+    }
+
+    pub(crate) fn growth_of(&self, set: &ObjectId, size: u64) -> u64 {
+        self.baseline.get(set).map_or(0, |baseline| size.saturating_sub(*baseline))
+    }
+
+    /// The set that has grown most, with its growth. `sizes` are those of the sets whose program runs.
+    pub(crate) fn evict(
+        &mut self,
+        sizes: &BTreeMap<ObjectId, u64>,
+        reserve_bytes: u64,
+    ) -> Option<(ObjectId, u64)> {
+        let grows_again = |(set, size): &(&ObjectId, &u64)| {
+            self.at_eviction
+                .get(set)
+                .is_none_or(|last| last.is_some_and(|last| size.saturating_sub(last) > CLEANUP_BYTES))
+        };
+        let growths = sizes.iter().filter(grows_again).map(|(set, size)| (set, self.growth_of(set, *size)));
+        let (set, growth) =
+            growths.filter(|(_, growth)| *growth > reserve_bytes / 8).max_by_key(|(_, growth)| *growth)?;
+        self.at_eviction.insert(set.clone(), None);
+        Some((set.clone(), growth))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn an_idle_neighbour_is_not_evicted_for_the_writes_of_others() {
+        let [acme, globex] = ["acme", "globex"].map(|name| name.parse::<OrgName>().unwrap());
+        let mut growth = EphemeralGrowth::default();
+        let mut step = |free_bytes, [own, first, second]: [u64; 3]| {
+            growth.victim(
+                &[(&acme, own), (&globex, first), (&globex, second)],
+                DiskSpace { total_bytes: 1_000, free_bytes },
+            )
+        };
+        assert_eq!(step(500, [60, 0, 0]), None);
+        assert_eq!(step(40, [60, 0, 0]), None, "something else has filled the disk");
+        assert_eq!(step(20, [60, 9, 11]), Some(2), "small writers add up");
+        assert_eq!(step(20, [60, 9, 0]), None, "the space is not back yet");
+        step(110, [60, 800, 0]);
+        assert_eq!(step(40, [130, 800, 0]), Some(1), "it has stopped just before the reserve");
+    }
+
+    #[test]
+    fn only_a_volume_that_grows_into_the_reserve_is_stopped() {
+        let [large, growing] = [1, 2].map(|number| ObjectId::from_parts(number, 1));
+        let mut growth = VolumeGrowth::default();
+        growth.observe(&BTreeMap::new(), false);
+        let mut step = |mebibytes: [u64; 2]| {
+            let sizes =
+                [large.clone(), growing.clone()].into_iter().zip(mebibytes.map(|size| size << 20)).collect();
+            growth.observe(&sizes, true);
+            growth.evict(&sizes, 1 << 30).map(|(set, _)| set)
+        };
+        assert_eq!(step([50_000, 10]), None, "a recovery has filled the disk");
+        assert_eq!(step([50_010, 500]), Some(growing.clone()));
+        assert_eq!([step([50_020, 600]), step([50_020, 620])], [None, None], "its owner cleans up");
+        assert_eq!(step([50_020, 700]), Some(growing.clone()));
+    }
+}
