@@ -72,6 +72,12 @@ pub(super) async fn install(
     config: &NodeConfig,
     journal: &mut Journal,
 ) -> Outcome<Option<String>> {
+    if config.host.hard_disk_limits
+        && !has_program("mkfs.ext4")
+        && !(apt::exists() && apt::install(&["e2fsprogs"], journal).is_ok())
+    {
+        crate::out::note("note: install e2fsprogs, or the sizes of volumes are only measured");
+    }
     match plan {
         EnginePlan::Skip => return Ok(None),
         EnginePlan::Unavailable(cause) => {

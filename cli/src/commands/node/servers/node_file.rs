@@ -188,6 +188,7 @@ impl NodeFile {
         }
         if is_new(Role::Host) {
             self.update("host.network", "isolated");
+            self.update("host.hard_disk_limits", true);
         }
         let api = self.get("control.api_listen").and_then(Item::as_str);
         if is_new(Role::Control) || public.is_ipv6() && api == Some(&format!("0.0.0.0:{API_PORT}")) {

@@ -25,6 +25,9 @@ pub(in crate::commands) fn run(args: &UninstallArgs, global: &Global) -> Outcome
     if let Some(config) = file.existing()? {
         confirm(args, &config)?;
         stop(&mut file, &config, &mut journal)?;
+        let unmount =
+            |folder: &std::path::PathBuf| Step::Try(vec!["umount".to_owned(), folder.display().to_string()]);
+        journal.take(atoll_host::mounted_disk_images(&config.data_dir).iter().map(unmount))?;
     }
     if Path::new(super::etcd::MASKED).exists() {
         out::note(
