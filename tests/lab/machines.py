@@ -117,8 +117,11 @@ class Machine:
             find . -path './multi-user.target.wants/*' -newer /usr/sbin/policy-rc.d -delete
             rm /usr/sbin/policy-rc.d; sync --file-system /""")
 
-    def power_off(self) -> None:
-        """Cuts the power: all processes are killed, and what has not reached the disk is lost."""
+    def power_off(self, disk_first: bool = False) -> None:
+        """Cuts the power: all processes are killed, and what has not reached the disk is lost.
+
+        `disk_first` is for file systems in files, which would be written back when their last process ends.
+        """
         self.root.unlink(missing_ok=True)
         with contextlib.ExitStack() as stack:
             if pid := self.init_pid():
@@ -127,6 +130,8 @@ class Machine:
                 stack.callback(os.close, root)
                 if self.is_on_disk(root):
                     stack.callback(fcntl.ioctl, root, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+                if disk_first:
+                    stack.close()
                 os.kill(pid, signal.SIGKILL)
             else:
                 self.nspawn.signal(signal.SIGKILL)

@@ -38,7 +38,7 @@ INET = "198.18.1.10"
 DOWNLOADS = "93.184.215.14"
 DOWNLOAD_HOSTS = ("conda.anaconda.org", "registry-1.docker.io", "wheels.test")
 # The packages that `atoll setup` and `atoll join` install.
-SETUP_PACKAGES = ("etcd-server", "podman", "runc", "catatonit", "busybox", "libsqlite3-0")
+SETUP_PACKAGES = ("etcd-server", "podman", "runc", "catatonit", "busybox", "libsqlite3-0", "e2fsprogs")
 # A machine that is itself a container has no controllers, and can't raise its limits.
 NESTED_ENGINE = '[containers]\npids_limit = 0\nkeyring = false\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n'
 BEHIND_NAT = "10.0.0.10"

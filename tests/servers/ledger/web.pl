@@ -1,4 +1,4 @@
-# `/write/ID` appends ID to a file in the volume. Any other path lists the secret and all ids.
+# `/write/ID` appends ID to a file in the volume, and `/hang` takes a minute. Any other path lists the secret and all ids.
 use strict;
 use warnings;
 use IO::Socket::INET;
@@ -10,10 +10,11 @@ while (1) {
     next if fork // 1;
     my $request = <$client> // exit;
     while (my $line = <$client>) { last if $line eq "\r\n" }
+    sleep 60 if $request =~ m{ /hang};
     open(my $file, "+>>", "$ENV{VOLUME_DATA}/ids") or die $!;
     my $body = "written";
     if ($request =~ m{ /write/(\S+)}) {
-        syswrite($file, "$1\n") or die $!;
+        syswrite($file, "$1\n") && $file->sync or die $!;
     } else {
         seek($file, 0, 0);
         $body = join("", "$ENV{PASSWORD}\n", <$file>);

@@ -4,6 +4,7 @@ pub(crate) mod backups;
 mod database_drains;
 pub(crate) mod database_protocols;
 pub(crate) mod databases;
+mod disk_images;
 mod files_in_use;
 pub(crate) mod primary_region;
 mod restores;

@@ -35,21 +35,21 @@ while True:
         stream.sendall(b"HTTP/1.1 200 OK\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n%d %s" % (count, region.encode()))
 "#;
 
-struct Ledger {
-    platform: Platform,
+pub(super) struct Ledger {
+    pub(super) platform: Platform,
     marks: PathBuf,
     count: u64,
 }
 
 impl Ledger {
-    fn start(regions: &[&'static str], volume_keys: &str) -> Self {
+    pub(super) fn start(regions: &[&'static str], volume_keys: &str) -> Self {
         let platform = Platform::start(Options::regions(regions));
         let ledger = Self { marks: platform.scratch("marks"), platform, count: 0 };
         let _deployed = ledger.deploy("cdg", volume_keys).expect_code(0);
         ledger
     }
 
-    fn deploy(&self, region: &str, volume_keys: &str) -> CliOutput {
+    pub(super) fn deploy(&self, region: &str, volume_keys: &str) -> CliOutput {
         let text = format!(
             "manifest = 1\napp = 'ledger'\nregions.{region}.min = 1\n[service.web]\nrun = ['python3', 'ledger.py']\n\
              files = ['ledger.py']\npublic = true\nstop_timeout = '2m'\nenv.MARKS = {:?}\n\
@@ -62,7 +62,7 @@ impl Ledger {
     }
 
     /// Makes a request, which must count on from the one before. Returns the region; `None` if it failed.
-    fn try_write(&mut self) -> Option<String> {
+    pub(super) fn try_write(&mut self) -> Option<String> {
         let answer = self.platform.curl(&self.platform.edges()[0], "ledger", "/").run();
         let text = Some(answer.text()).filter(|_| answer.status == 200)?;
         let (count, region) = text.split_once(' ').unwrap();
@@ -71,12 +71,12 @@ impl Ledger {
         Some(region.to_owned())
     }
 
-    fn write(&mut self) -> String {
+    pub(super) fn write(&mut self) -> String {
         self.try_write().expect("no request fails")
     }
 
     /// Runs a command under load.
-    fn run(&mut self, words: &[&str]) -> CliOutput {
+    pub(super) fn run(&mut self, words: &[&str]) -> CliOutput {
         let atoll = self.platform.atoll();
         std::thread::scope(|scope| {
             let command = scope.spawn(|| atoll.run(words));
@@ -95,11 +95,11 @@ impl Ledger {
         all.into_iter().find(|set| set["state"] != "replaced").unwrap_or_default()
     }
 
-    fn id(&self) -> String {
+    pub(super) fn id(&self) -> String {
         self.volumes()["id"].as_str().unwrap().to_owned()
     }
 
-    fn folder_on(&self, host: &str) -> PathBuf {
+    pub(super) fn folder_on(&self, host: &str) -> PathBuf {
         self.platform.data().join("nodes").join(host).join("volumes").join(self.id())
     }
 

@@ -1,0 +1,189 @@
+"""One organization exhausts the disk, the edge and the logs of a server in turn, while another one's app takes writes."""
+
+import shlex
+import shutil
+import threading
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+import rig
+from disaster import atoll
+from laptop import ACME, step
+from rig import on, run, wait_until
+
+ADDRESS = "198.51.100.10"
+DATA = "/var/lib/atoll/node"
+TIMEOUT = 600
+WRITES_MAX = 100_000
+PROGRAM = 'run = ["perl", "web.pl"]\nfiles = ["web.pl"]\n'
+CONTAINER = 'build.context = "."\n'
+DOCKERFILE = 'FROM scratch\nCOPY --from=atoll-system-tools / /\nCMD ["busybox", "httpd", "-f", "-p", "8080"]\nEXPOSE 8080\n'
+# More than is free, in steps that a disk can follow.
+FLOOD = "for i in $({0} seq 300); do {0} dd if=/dev/zero bs=1M count=10 2>/dev/null; {0} sleep 0.02; done"
+
+
+def server(script):
+    return on("laptop", f"ssh {ADDRESS} {shlex.quote(script)}")
+
+
+def volume(size=None):
+    return 'volume = [{ name = "data"%s }]\n' % (f', size = "{size}"' if size else "")
+
+
+def deploy(org, app, keys):
+    folder = shutil.copytree(Path(__file__).parent / "ledger", rig.SHARE / org / app, dirs_exist_ok=True)
+    rig.write(folder / "Dockerfile", DOCKERFILE)
+    rig.write(folder / "atoll.toml", f"""manifest = 1\napp = "{app}"\nregions.ams.min = 1\n[[host]]\nhttps = "optional"
+        [service.web]\npublic = true\nmin_healthy_time = "1s"\nenv.PASSWORD = "none"\n{keys}""")
+    return atoll(f"deploy -f {app}/atoll.toml 2>&1", org)
+
+
+def inside(app, script):
+    """Runs a script beside an instance of the greedy organization."""
+    return atoll(f"exec {app}/web -- sh -c {shlex.quote(script)} 2>&1 || true", "globex")
+
+
+def curl(app, path, options="", client="inet"):
+    return run(client, f"curl -sm 60 {options} -H 'Host: {app}.apps.example.com' 'http://{ADDRESS}{path}'").stdout
+
+
+class Neighbour:
+    def __init__(self):
+        self.acknowledged: set[str] = set()
+
+    @contextmanager
+    def writes_during(self, name):
+        """No write may fail. The latencies are only reported."""
+        results, stop = [], threading.Event()
+
+        def write():
+            for number in range(len(self.acknowledged), WRITES_MAX):
+                body, seconds = curl("shop", f"/write/{number}", "-XPOST -w ' %{time_total}'").rsplit(" ", 1)
+                results.append((float(seconds) * 1000, body, str(number)))
+                if stop.wait(0.05):
+                    return
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            with step(name):
+                yield
+        finally:
+            stop.set()
+            writer.join()
+        times = sorted(time for time, _, _ in results)
+        print(f"    {len(times)} writes, p50 {times[len(times) // 2]:.0f} ms, p99 {times[len(times) * 99 // 100]:.0f} ms", flush=True)
+        assert {body for _, body, _ in results} == {"written"}, [result for result in results if result[1] != "written"]
+        self.acknowledged |= {number for _, _, number in results}
+
+    def check(self):
+        page = wait_until("the app serves", TIMEOUT, lambda: curl("shop", "/", "-f"))
+        assert self.acknowledged <= set(page.split()), self.acknowledged - set(page.split())
+
+
+def install():
+    rig.zone([f"*.apps A {ADDRESS}"])
+    atoll(f"setup root@{ADDRESS} --zone apps.example.com --region ams {ACME}")
+
+
+def add_tenants():
+    server(r"sed -i '/^\[edge\]/a requests_max = 64' /etc/atoll/node.toml; systemctl restart atoll-node")
+    wait_until("the node is back", TIMEOUT, lambda: "alive" in run("laptop", "atoll nodes").stdout)
+    for org in "acme", "globex":
+        atoll(f"orgs create {org}")
+        rig.write(rig.SHARE / f"{org}.token", atoll(f"tokens api create developer --role deploy --org {org}").strip())
+    deploy("acme", "shop", PROGRAM + volume("20MiB"))
+    deploy("globex", "hog", PROGRAM + volume())
+    deploy("globex", "limited", PROGRAM + volume("20MiB") + 'resources.disk = "20MiB"')
+
+
+def fill(app, folder, dd="dd"):
+    output = inside(app, f"{dd} if=/dev/zero of={folder}/log bs=1M count=30")
+    assert "No space left" in output, (app, folder, output)
+
+
+def container_limits():
+    wait_until("the host runs images", TIMEOUT, lambda: "can use it" in run("laptop", "atoll doctor -o json").stdout)
+    deploy("globex", "box", CONTAINER + volume())
+    inside("box", "echo kept >/volumes/data/marker")
+    deploy("globex", "box", CONTAINER + volume("20MiB"))
+    fill("box", "/volumes/data", "busybox dd")
+    deploy("globex", "box", CONTAINER + volume("60MiB"))
+    output = inside("box", "cd /volumes/data; busybox dd if=/dev/zero of=log bs=1M count=59 && busybox cat marker")
+    assert "kept" in output, output
+
+
+def free_mebibytes():
+    return int(server(f"df -m --output=avail {DATA}").split()[-1])
+
+
+def flood(app, file, cause="outside its volumes", launcher=""):
+    wait_until("the app runs", TIMEOUT, lambda: inside(app, "echo up").strip() == "up")
+    server("rm -f /filler; sync")
+    server(f"fallocate -l {free_mebibytes() - 1700}M /filler")
+    inside(app, f"{FLOOD.format(launcher)} >{file}")
+    wait_until("its output says why", 60, lambda: cause in atoll(f"logs {app}", "globex"))
+
+
+def disk():
+    atoll("exec shop/web -- fallocate -l 450M /tmp/idle-cache", "acme")
+    flood("hog", "/tmp/log")
+    wait_until("the space is back", 60, lambda: free_mebibytes() > 1500)
+    flood("hog", "$VOLUME_DATA/log", "its volumes have grown")
+    assert free_mebibytes() > 256
+    assert "globex/hog/web takes" in run("laptop", "atoll doctor").stdout
+
+
+def deploy_and_back_up(size):
+    deploy("acme", "shop", PROGRAM + volume(size) + f'env.TIME = "{time.time()}"')
+    atoll("backups create shop/web", "acme")
+
+
+def drill():
+    with step("three apps"):
+        add_tenants()
+    neighbour = Neighbour()
+    with neighbour.writes_during("idle"):
+        time.sleep(20)
+    with neighbour.writes_during("hard limits"):
+        fill("limited", "$VOLUME_DATA")
+        fill("limited", "/tmp")
+    with neighbour.writes_during("disk"):
+        disk()
+    with neighbour.writes_during("a deploy and a backup on that disk"):
+        deploy_and_back_up("20MiB")
+    atoll("restart hog", "globex")
+    inside("hog", "rm $VOLUME_DATA/log")
+    server("rm /filler")
+    with neighbour.writes_during("connections"):
+        # From another address, because each client has a share too.
+        assert "edge-full" in curl("hog", "/hang/[1-100]", "-m 20 -Z --parallel-immediate --parallel-max 100", "laptop")
+    with neighbour.writes_during("logs"):
+        deploy("globex", "loud", 'run = ["sh", "-c", "timeout 20 yes line & exec perl web.pl"]\nfiles = ["web.pl"]\n')
+        time.sleep(20)
+    with neighbour.writes_during("a larger volume"):
+        deploy_and_back_up("200MiB")
+    return neighbour
+
+
+def neighbours():
+    rig.rent("fra", ADDRESS)
+    devices = ["c /dev/loop-control 0600 - - - 10:237", *(f"b /dev/loop{number} 0600 - - - 7:{number}" for number in range(256))]
+    rig.write(rig.root("fra") / "etc/tmpfiles.d/loop.conf", "\n".join(devices))
+    on("fra", "systemd-tmpfiles --create loop.conf; sync -f /")
+    install()
+    neighbour = drill()
+    with neighbour.writes_during("builds, and a container's disk"):
+        container_limits()
+        flood("box", "/log", launcher="busybox")
+    with step("a power cut"):
+        assert curl("shop", "/write/last") == "written"
+        neighbour.acknowledged.add("last")
+        server(f"cd $(dirname $(grep -lx last {DATA}/volumes/*/data/ids)); echo lost >unsynced")
+        rig.machine("fra").power_off(disk_first=True)
+        rig.boot("fra")
+        neighbour.check()
+        assert "lost" not in server(f"cat {DATA}/volumes/*/data/unsynced || true")
+    with step("atoll uninstall"):
+        on("fra", "atoll uninstall --yes; rm -r /var/lib/atoll")

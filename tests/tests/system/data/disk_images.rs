@@ -1,0 +1,106 @@
+//! A volume's `size` is a hard limit, and its data survives each way into and out of a disk image.
+
+use super::volume_moves::Ledger;
+use atoll_testkit::{require, wait_for, wait_until};
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::Signal;
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const HOSTS: [&str; 2] = ["cdg1-host", "was1-host"];
+
+/// Unmounts all below a folder when it is dropped, as a reboot would.
+struct UnmountGuard(PathBuf);
+
+impl Drop for UnmountGuard {
+    fn drop(&mut self) {
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
+        let folders = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        for folder in folders.filter(|folder| Path::new(folder).starts_with(&self.0)) {
+            let _is_gone = unmount(folder, UnmountFlags::DETACH);
+        }
+    }
+}
+
+/// Fills the volume, which has 8 MiB of data, and checks its limit.
+#[track_caller]
+fn fill(ledger: &Ledger, host: &str, mebibytes: u64) {
+    let folder = ledger.folder_on(host);
+    let error = fs::write(folder.join("data/log"), vec![1; 64 << 20]).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::StorageFull);
+    let log = fs::File::options().write(true).open(folder.join("data/log")).unwrap();
+    let length = log.metadata().unwrap().len();
+    assert!((mebibytes..mebibytes + 5).contains(&((length >> 20) + 8)), "{length}");
+    // Unlike root, a service's user can't take the last hundredth.
+    log.set_len(length - (1 << 20)).unwrap();
+    assert!(folder.with_extension("img").metadata().unwrap().blocks() * 512 > mebibytes << 20);
+}
+
+fn back_up_and_restore(ledger: &Ledger) {
+    let atoll = ledger.platform.atoll();
+    let _backup = atoll.run(&["backups", "create", "ledger/web"]).expect_code(0);
+    let backups = atoll.run(&["backups", "-o", "json"]).json();
+    let newest = backups
+        .as_array()
+        .unwrap()
+        .iter()
+        .max_by_key(|backup| backup["created_ms"].as_u64().unwrap())
+        .unwrap();
+    let _restore = atoll.run(&["backups", "restore", newest["id"].as_str().unwrap()]).expect_code(0);
+}
+
+#[test]
+fn a_volume_keeps_its_data_and_its_hard_limit() {
+    require!("basics", "root", "loop", "ext4");
+    let mut ledger = Ledger::start(&["cdg", "was"], "size = '20MiB'");
+    let (_guard, plain) = (UnmountGuard(ledger.platform.data()), ledger.folder_on(HOSTS[0]));
+    ledger.write();
+    for host in HOSTS {
+        ledger.platform.set(host, "host", "hard_disk_limits", "true");
+        ledger.platform.restart(host, Signal::TERM);
+    }
+    wait_for("the app serves", TIMEOUT, || ledger.try_write());
+    assert!(!plain.with_extension("img").exists(), "a copy must not delay a restart");
+    let _converts = ledger.run(&["restart", "ledger"]).expect_code(0);
+    fill(&ledger, HOSTS[0], 20);
+    wait_until("the old folder is removed", TIMEOUT, || !plain.with_extension("replaced").exists());
+
+    assert!(ledger.deploy("cdg", "size = '2MiB'").expect_code(3).stderr.contains("is full"));
+    let _grows = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
+    fill(&ledger, HOSTS[0], 40);
+    wait_until("the instance warns", TIMEOUT, || {
+        ledger.platform.instances("ledger")[0].to_string().contains("95 % full")
+    });
+    ledger.write();
+
+    let former = ledger.id();
+    back_up_and_restore(&ledger);
+    fill(&ledger, HOSTS[0], 40);
+    let _removal = ledger.platform.admin().run(&["volumes", "remove", &former]).expect_code(0);
+    wait_until("they are removed", TIMEOUT, || {
+        !ledger.platform.api("/v1/volumes").to_string().contains(&former)
+    });
+
+    let _move = ledger.platform.atoll().run(&["volumes", "move", &ledger.id(), "--to", "was"]).expect_code(0);
+    assert_eq!(wait_for("the copy serves", TIMEOUT, || ledger.try_write()), "was");
+    wait_until("the first host has nothing left", TIMEOUT, || {
+        plain.parent().unwrap().read_dir().unwrap().count() == 0
+    });
+
+    // The chunks of this file have more than the volume's size.
+    let sparse = fs::File::create(ledger.folder_on(HOSTS[1]).join("data/log")).unwrap();
+    (0..200).for_each(|index| sparse.write_all_at(&[1], index << 18).unwrap());
+    back_up_and_restore(&ledger);
+    fill(&ledger, HOSTS[1], 40);
+    wait_for("the restored data serves", TIMEOUT, || ledger.try_write());
+
+    assert!(ledger.platform.stop().success());
+    drop(UnmountGuard(ledger.platform.data()));
+    ledger.platform.start_again();
+    wait_for("the image is mounted again", TIMEOUT, || ledger.try_write());
+    fill(&ledger, HOSTS[1], 40);
+}
