@@ -102,7 +102,10 @@ fn sandboxed_builds_have_their_own_user_and_limits() {
     app.set_build("command = 'test $(id -u) != 0; cat /proc/self/cgroup; exit 7'");
     let failed = app.run(&["deploy", "-o", "json"]).expect_code(3);
     assert_eq!(failed.json()["cause"]["code"], "build");
-    assert!(failed.stderr.contains("status 7") && failed.stderr.contains("/atoll/i-"), "{failed:?}");
+    assert!(
+        failed.stderr.contains("status 7") && failed.stderr.contains("globex.slice/instances/i-"),
+        "{failed:?}"
+    );
 }
 
 fn dependencies_are_reused(app: &App) {
