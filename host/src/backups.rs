@@ -1,10 +1,7 @@
 //! Backs volumes up and restores them, when control asks for it. Control decides when, and where the files go.
 
-use crate::check::{self, CheckError};
-use crate::container::{self, Engine};
-use crate::expand::expand;
-use crate::program;
-use crate::streams::{ExecContext, Isolation};
+pub(crate) mod hook;
+
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
@@ -13,11 +10,7 @@ use atoll_process::fair_share::FairSemaphore;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::transport::Channel;
-
-/// Maximum time for the command before a backup.
-const BEFORE_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// Makes one backup at a time, and restores one at a time. Clones share the limit.
 #[derive(Debug, Clone)]
@@ -38,30 +31,17 @@ impl Backups {
         }
     }
 
-    /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup, and
-    /// returns its generation; it runs after the command `before`, which may write their only file.
+    /// Backs up the volumes in `folder`. `check` says whether they are fit for a backup, and returns its generation.
     /// The backup ends soon after this future is dropped.
     pub(crate) async fn back_up(
         self,
         folder: PathBuf,
-        instance: Option<ExecContext>,
         question: BackUpVolumes,
         check: impl Future<Output = Result<Option<u64>, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
-        if instance.is_none() && !question.before.is_empty() && !question.exclude.is_empty() {
-            // The backup would have an outdated copy in place of the excluded files.
-            return Err("the service does not run, and its backup needs what `before` writes".to_owned());
-        }
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         // With a dump, a warning about the files beside it says nothing about the backup's worth.
         let retention = Retention { unmarked: question.before.is_empty(), ..Retention::last(keep) };
-        // Without a program, its files are at rest.
-        if let Some(instance) = instance.filter(|_| !question.before.is_empty()) {
-            run_before(instance, question.before)
-                .await
-                .map_err(|error| format!("the command `before`: {error}"))?;
-        }
-        // Only now: a dump that waits for a lock must not hold up the backups of others.
         let _place = self.backing_up.acquire(&question.org).await;
         let generation = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
@@ -97,6 +77,7 @@ impl Backups {
                 size_bytes: Some(*size_bytes).filter(|bytes| *bytes > 0),
                 host_bytes: self.volume_bytes_max,
                 has_slack: volumes.uses_images,
+                includes_dump: true,
             })
         }));
         self.work(question.ticket, question.password, move |repository| {
@@ -163,18 +144,4 @@ fn check_fit(volumes: Vec<SizeLimit>, image_bytes: Option<u64>) -> Result<(), Ba
             "with the backup's data, {full}. Then repeat the restore, for which that deploy may wait"
         )))
     })
-}
-
-async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), CheckError> {
-    let timeout_ms = u64::try_from(BEFORE_WITHIN.as_millis()).unwrap_or(u64::MAX);
-    if let Isolation::Container { socket, name } = instance.enclosure {
-        let words: Result<Vec<_>, _> = words.iter().map(|word| expand(word, &instance.environment)).collect();
-        let words = words.map_err(|error| CheckError::Exec(error.to_string()))?;
-        return container::exec(&Engine::new(socket), &name, &words, timeout_ms).await.map(drop);
-    }
-    let spec = ServiceSpec { run: words, ..ServiceSpec::default() };
-    let command =
-        program::command(&spec, &instance.folder, &instance.environment, instance.enclosure.lookup());
-    let command = command.map_err(|error| CheckError::Exec(error.to_string()))?;
-    check::exec(instance.enclosure.around(command).map_err(CheckError::Exec)?, &spec.run, timeout_ms).await
 }

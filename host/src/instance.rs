@@ -34,6 +34,7 @@ use crate::streams::{ExecContext, Isolation};
 use crate::supervisor::{
     Action, AdoptedProcesses, DesiredState, Event, Millis, Policy, State, Supervisor, Timing, View,
 };
+use crate::volumes::size::SizeLimit;
 use atoll_model::{Check, CheckKind, InstanceId, Kind};
 use atoll_process::clock::unix_ms;
 use atoll_wire::sidecar::SidecarStatus;
@@ -80,6 +81,7 @@ pub(crate) struct InstanceSnapshot {
     /// The length of the queue that the service works off.
     pub(crate) queue: QueueLength,
     pub(crate) surroundings: ExecContext,
+    pub(crate) volume_limits: Vec<SizeLimit>,
     pub(crate) container: FirstProcess,
 }
 
@@ -324,6 +326,7 @@ impl Instance {
             sidecar: self.sidecar.status.clone(),
             queue: self.queue.length.clone(),
             container: self.program.container.clone(),
+            volume_limits: self.volume_limits(),
             surroundings: ExecContext {
                 folder: self.working_dir(),
                 environment: self.environment(),

@@ -1,7 +1,7 @@
 //! Streams between clients of control and instances: commands that run beside an instance, and connections to its port.
 //! Control asks for one, and the host calls back with it.
 
-mod command;
+pub(crate) mod command;
 mod copy;
 mod port;
 mod terminal;
@@ -11,12 +11,13 @@ use crate::network::NetworkLauncher;
 use crate::process::SavedProcess;
 use crate::program::Lookup;
 use crate::sandbox::Launcher;
+use crate::volumes::size::SizeLimit;
 use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
 use atoll_process::fair_share::FairSemaphore;
 use atoll_streams::{LinkReceiver, LinkSender};
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use atoll_wire::node::{OpenStream, StreamPiece, open_stream::To, stream_piece::What};
+use atoll_wire::node::{OpenStream, RunCommand, StreamPiece, open_stream::To, stream_piece::What};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -99,6 +100,7 @@ impl fmt::Debug for ExecContext {
 pub(crate) struct ExecTarget {
     pub org: atoll_model::OrgName,
     pub surroundings: ExecContext,
+    pub volume_limits: Vec<SizeLimit>,
     pub protocol: Protocol,
     pub address: SocketAddr,
     /// Its own network, if it has one.
@@ -124,6 +126,15 @@ enum StreamEnd {
 impl Streams {
     pub(crate) fn new(node_plane: Channel, launcher: PathBuf, metrics: HostMetrics) -> Self {
         Self { node_plane, launcher, places: FairSemaphore::new("host-streams", STREAMS_MAX), metrics }
+    }
+
+    /// Starts a command of the host's own beside an instance.
+    pub(crate) async fn spawn(
+        &self,
+        instance: ExecContext,
+        run: Vec<String>,
+    ) -> Result<command::RunningCommand, String> {
+        command::start(instance, RunCommand { run, ..RunCommand::default() }, self.launcher.clone()).await
     }
 
     /// Calls control with a stream that leads to no instance.

@@ -1,8 +1,10 @@
 //! Answers control's questions about volumes and their backups.
 
 use super::HostView;
+use crate::backups::hook;
 use crate::supervisor::State;
 use crate::volumes;
+use atoll_model::ObjectId;
 use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
 use std::sync::{Arc, PoisonError};
@@ -24,14 +26,38 @@ impl HostView {
             move || volumes.check_generation(&set, &latest)
         })
         .await?;
+        // Outside of the backup's turn: a dump that waits for a lock must not hold up the backups of others.
+        if !question.before.is_empty() {
+            self.run_before(&set, &question).await?;
+        }
         let check = blocking(move || {
             volumes.check_for_backup(&set, has_backups).map(|()| volumes.next_generation(&set, &latest))
         });
-        if !question.before.is_empty() && !question.instance.is_empty() {
+        self.backups.clone().back_up(folder, question, check).await
+    }
+
+    async fn run_before(&self, set: &ObjectId, question: &BackUpVolumes) -> Result<(), String> {
+        if !question.instance.is_empty() {
             self.await_start(&question.instance).await;
         }
-        let instance = self.running(&question.instance).ok().map(|running| running.surroundings);
-        self.backups.clone().back_up(folder, instance, question, check).await
+        let instance = match self.running(&question.instance) {
+            Ok(instance) => instance,
+            // Without a program, its files are at rest.
+            Err(_) if question.exclude.is_empty() => return Ok(()),
+            // The backup would have an outdated copy in place of the excluded files.
+            Err(_) => {
+                return Err("the service does not run, and its backup needs what `before` writes".to_owned());
+            }
+        };
+        hook::run(&self.streams, (&self.volumes, set), instance, &question.before).await.map_err(|error| {
+            let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_up = board.iter().any(|(id, shown)| {
+                id.as_str() == question.instance
+                    && matches!(shown.view.state, State::Healthy | State::Unhealthy)
+            });
+            let hint = if is_up { "" } else { ". The instance was stopping or starting, as in a deploy" };
+            format!("the command `before`: {error}{hint}")
+        })
     }
 
     /// Waits for an instance that is about to run, as after a reboot: its files would not be at rest for long.

@@ -37,6 +37,7 @@ impl HostView {
             org: shown.saved.cluster.org.clone(),
             network: network.map_err(|cause| format!("its network can't be entered: {cause}"))?,
             surroundings: shown.surroundings.clone(),
+            volume_limits: shown.volume_limits.clone(),
             protocol: shown.saved.spec.protocol,
             address: SocketAddr::new(shown.saved.ip, shown.saved.port),
         })

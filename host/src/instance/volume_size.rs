@@ -21,6 +21,7 @@ impl Instance {
             size_bytes: volume.size_bytes,
             host_bytes: self.context.config.volume_bytes_max,
             has_slack: self.context.config.hard_disk_limits,
+            includes_dump: false,
         });
         limits.collect()
     }
@@ -35,6 +36,7 @@ impl Instance {
             size_bytes: storage.limit_bytes,
             host_bytes: None,
             has_slack: false,
+            includes_dump: false,
         };
         let mut limits = size::unenforced(self.volume_limits(), image.and_then(|image| image.size_bytes()));
         limits.extend(size::unenforced(vec![own], ephemeral::image(&self.folder).size_bytes()));

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,9 @@ use tokio_util::sync::CancellationToken;
 const GRACE: Duration = Duration::from_secs(5);
 /// Ctrl-D, which ends the input at a terminal.
 const END_OF_INPUT: u8 = 4;
+/// How much of standard error is kept of a command without a client, and how long its rest may take after the exit.
+const TAIL_BYTES: usize = 4 << 10;
+const TAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Input = Box<dyn AsyncWrite + Send + Unpin>;
 type Output = Box<dyn AsyncRead + Send + Unpin>;
@@ -86,7 +89,7 @@ enum TerminalSize {
 }
 
 /// A command that runs.
-pub(super) struct RunningCommand {
+pub(crate) struct RunningCommand {
     process: KillOnDrop,
     input: Input,
     output: Output,
@@ -233,6 +236,39 @@ impl RunningCommand {
                 end_process(process, is_terminal).await;
             }
         }
+    }
+
+    /// Runs the command without input, and returns its exit and the end of its standard error. If `abort` comes first,
+    /// the command gets time to clean up.
+    pub(crate) async fn wait<E>(self, abort: impl Future<Output = E>) -> Result<(ExitInfo, Vec<u8>), E> {
+        let Self { mut process, mut input, mut output, errors, .. } = self;
+        let _is_closed = input.shutdown().await;
+        drop(input);
+        let (mut tail, mut sink, done) = (Vec::new(), tokio::io::sink(), CancellationToken::new());
+        let read_errors = async {
+            let (Some(mut errors), mut buffer) = (errors, vec![0; TAIL_BYTES]) else { return };
+            while let Ok(count @ 1..) = errors.read(&mut buffer).await {
+                tail.extend_from_slice(&buffer[..count]);
+                tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+            }
+        };
+        let read = async {
+            tokio::select! {
+                _ = async { tokio::join!(read_errors, tokio::io::copy(&mut output, &mut sink)) } => {}
+                () = async { done.cancelled().await; tokio::time::sleep(TAIL_TIMEOUT).await } => {}
+            }
+        };
+        let run = async {
+            let _done = done.drop_guard_ref();
+            let cause = tokio::select! {
+                exit = process.ended() => return Ok(exit),
+                cause = abort => cause,
+            };
+            end_process(process, false).await;
+            Err(cause)
+        };
+        let (exit, ()) = tokio::join!(run, read);
+        exit.map(|exit| (exit, tail))
     }
 
     /// Ends the command, because its client did not get it.

@@ -3,7 +3,7 @@
 use atoll_model::{ClusterName, ObjectId, VolumeName};
 use atoll_process::files::write_atomic;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::time::SystemTime;
@@ -33,6 +33,9 @@ pub(crate) struct Identity {
     /// In a move, the size of the source's disk image, so that the copy gets one at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_bytes: Option<u64>,
+    /// The measured limits under which a backup's command has run. These volumes may hold its dump beside their data.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dump_limits: BTreeMap<VolumeName, u64>,
 }
 
 impl Identity {
@@ -46,6 +49,7 @@ impl Identity {
             generation: Some(0),
             newer_backup: None,
             image_bytes: None,
+            dump_limits: BTreeMap::new(),
         }
     }
 

@@ -3,10 +3,11 @@
 //! Few file systems have quotas for folders, so they are measured, as a container's own files are. A walk is slow and
 //! a look at the disk's free space is not: the look decides when to walk before it is time.
 
+use super::{Identity, VolumeError, Volumes};
 use crate::disk::image::slack_bytes;
 use crate::disk::usage::{disk_usage, image_usage};
-use atoll_model::VolumeName;
 use atoll_model::size::format_size;
+use atoll_model::{ObjectId, VolumeName};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,6 +18,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const WALK_EVERY: Duration = Duration::from_secs(5);
 /// The pause is at least this many times as long as the walk: while they seem to fit, and while they don't.
 const PAUSE_FACTORS: (u32, u32) = (50, 2);
+/// The least extra room for a dump, which goes on until the next measurement.
+const DUMP_BYTES_MIN: u64 = 256 << 20;
 
 /// The limit of one volume.
 #[derive(Debug, Clone)]
@@ -29,6 +32,8 @@ pub(crate) struct SizeLimit {
     pub host_bytes: Option<u64>,
     /// Whether a `size` allows as much as a disk image of it holds, because the data may come from a full one.
     pub has_slack: bool,
+    /// Whether the dump of a backup must fit too. That stops the dump; a program is never killed for it.
+    pub includes_dump: bool,
 }
 
 /// A volume that holds more than it may. The message is for the app's developer.
@@ -88,12 +93,33 @@ impl SizeLimit {
             false => (disk_usage(&self.folder), 0),
         };
         let is_own = self.size_bytes == Some(limit_bytes);
-        limit_bytes.saturating_add(slack).checked_sub(used_bytes).ok_or_else(|| VolumeFull {
+        let extra = slack.saturating_add(self.dump_bytes().unwrap_or(0));
+        limit_bytes.saturating_add(extra).checked_sub(used_bytes).ok_or_else(|| VolumeFull {
             name: self.name.clone(),
             used_bytes,
             limit_bytes,
             is_own,
         })
+    }
+
+    /// The extra room for a dump. A lowered limit has none, so that its deploy fails unless everything fits. Blocks.
+    fn dump_bytes(&self) -> Option<u64> {
+        let (name, limit) = (self.name.as_ref().filter(|_| !self.includes_dump)?, self.bytes()?);
+        let identity = Identity::read(self.folder.parent()?).ok()??;
+        (*identity.dump_limits.get(name)? <= limit).then(|| limit.max(DUMP_BYTES_MIN))
+    }
+}
+
+impl Volumes {
+    /// Gives volumes with these limits extra room for a dump. Blocks.
+    pub(crate) fn allow_dumps(&self, set: &ObjectId, limits: &[SizeLimit]) -> Result<(), VolumeError> {
+        let _alone = self.alone();
+        let (identity, folder) = (self.identity_of(set)?, self.folder_of(set));
+        let dump_limits = limits.iter().filter_map(|limit| limit.name.clone().zip(limit.bytes())).collect();
+        if limits.is_empty() || identity.dump_limits == dump_limits {
+            return Ok(());
+        }
+        Identity { dump_limits, ..identity }.update(&folder).map_err(super::disk(&folder))
     }
 }
 
@@ -152,6 +178,7 @@ mod tests {
                 size_bytes,
                 host_bytes,
                 has_slack: false,
+                includes_dump: false,
             }]
         };
         let [of_image] = limit(Some(1 << 20), None).map(|limit| SizeLimit { has_slack: true, ..limit });

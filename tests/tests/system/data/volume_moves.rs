@@ -213,3 +213,23 @@ fn a_full_volume_stops_its_program_until_it_gets_more_room() {
     let _deployed = ledger.deploy("cdg", "size = '1GiB'").expect_code(0);
     ledger.write();
 }
+
+#[test]
+fn a_dump_beyond_a_measured_size_fails_the_backup_and_not_the_service() {
+    require!("basics");
+    let keys = |size: &str| {
+        let dump = "for i in $$(seq 30); do head -c 1M /dev/zero; done >$VOLUME_DATA/dump; [ -f $MARKS/quick ] || sleep 600";
+        format!("size = '{size}'\n[service.web.backup]\nbefore = ['sh', '-c', '{dump}']")
+    };
+    let mut ledger = Ledger::start(&["cdg"], &keys("20MiB"));
+    let pid = ledger.platform.instances("ledger")[0]["pid"].as_u64().unwrap();
+    let failure = ledger.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
+    assert!(failure.contains("its `size` of 20"), "{failure}");
+    assert_eq!(ledger.platform.instances("ledger")[0]["pid"], pid);
+    let _starts_beside_the_dump = ledger.run(&["restart", "ledger"]).expect_code(0);
+
+    assert!(ledger.deploy("cdg", &keys("10MiB")).expect_code(3).stderr.contains("is full"));
+    ledger.mark("quick", true);
+    let _grows = ledger.deploy("cdg", &keys("50MiB")).expect_code(0);
+    let _fits = ledger.run(&["backups", "create", "ledger/web"]).expect_code(0);
+}

@@ -1,0 +1,91 @@
+//! Runs a service's command `before` a backup, and stops it before its dump takes the room that the service needs.
+
+use crate::check::CheckError;
+use crate::disk::DiskSpace;
+use crate::expand::expand;
+use crate::process::ExitInfo;
+use crate::streams::{ExecTarget, Streams};
+use crate::volumes::Volumes;
+use crate::volumes::size::{self, SizeLimit};
+use atoll_model::ObjectId;
+use atoll_model::size::format_size;
+use atoll_process::files::blocking;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const TIMEOUT: Duration = Duration::from_secs(3_600);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Runs the command beside the instance that has the volumes. The error is for the app's developer.
+pub(crate) async fn run(
+    streams: &Streams,
+    (volumes, set): (&Volumes, &ObjectId),
+    instance: ExecTarget,
+    words: &[String],
+) -> Result<(), String> {
+    let image = volumes.image_of(set);
+    let image_bytes = blocking(|| image.size_bytes());
+    let limits = instance.volume_limits.into_iter().map(|limit| SizeLimit { includes_dump: true, ..limit });
+    let limits = size::unenforced(limits.collect(), image_bytes);
+    size::room(&limits).await.map_err(|full| format!("it was not started, because {full}"))?;
+    blocking(|| volumes.allow_dumps(set, &limits)).map_err(|error| error.to_string())?;
+
+    let words = words.iter().map(|word| expand(word, &instance.surroundings.environment));
+    let words = words.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+    let name = words.first().cloned().unwrap_or_default();
+    let floor = blocking(|| DiskSpace::of(&image.folder)).map_or(0, floor_bytes);
+    let abort = async {
+        tokio::select! {
+            full = size::exceeded(&limits) => format!("it was stopped, because {full}"),
+            free = free_below(&image.folder, floor) => match (format_size(free), image_bytes.map(format_size)) {
+                (free, Some(size)) => format!(
+                    "it was stopped, because the volumes had only {free} of {size} left. Raise their `size` in atoll.toml, and deploy"
+                ),
+                (free, None) => format!(
+                    "it was stopped, because the host's disk had only {free} left. Move the volumes, or ask the operator for room"
+                ),
+            },
+            () = sleep(TIMEOUT) => format!("`{name}` did not end within an hour"),
+        }
+    };
+    match streams.spawn(instance.surroundings, words).await?.wait(abort).await? {
+        // A restore would refuse a backup that does not fit.
+        (ExitInfo { status: 0, .. }, _) => {
+            size::room(&limits).await.map(drop).map_err(|full| format!("with its output, {full}"))
+        }
+        (ExitInfo { status, signal: 0 }, errors) => {
+            Err(CheckError::failed(&name, &format!("exit status: {status}"), &errors).to_string())
+        }
+        (ExitInfo { signal, .. }, _) => Err(format!("`{name}` was ended by signal {signal}")),
+    }
+}
+
+/// The free space at which the command is stopped: ahead of evictions, yet a small dump works on a disk that is low.
+fn floor_bytes(start: DiskSpace) -> u64 {
+    let reserve = start.reserve_bytes();
+    (reserve / 4 * 3).min(start.free_bytes - (reserve / 10).min(start.free_bytes / 2))
+}
+
+async fn free_below(folder: &Path, floor: u64) -> u64 {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Ok(DiskSpace { free_bytes, .. }) = blocking(|| DiskSpace::of(folder))
+            && free_bytes < floor
+        {
+            return free_bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dump_gets_some_room_and_never_the_last() {
+        let floors = [9_000, 800, 400, 60]
+            .map(|free_bytes| floor_bytes(DiskSpace { total_bytes: 10_000, free_bytes }));
+        assert_eq!(floors, [750, 700, 300, 30]);
+    }
+}
