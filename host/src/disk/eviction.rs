@@ -4,7 +4,7 @@ use super::{DiskPressure, DiskSpace};
 use atoll_model::{ObjectId, OrgName};
 use std::collections::BTreeMap;
 
-/// What a program may add to its volumes after an eviction, so that its owner can start it and delete data.
+/// The growth that volumes are allowed after an eviction, so that their owner can start the program and delete data.
 const CLEANUP_BYTES: u64 = 32 << 20;
 
 /// Follows what each organization has written outside its volumes.

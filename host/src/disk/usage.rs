@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// What a file without content counts as, so that their number is bounded too.
+/// The least size that a file counts with, so that the number of files is bounded too.
 const FILE_BYTES_MIN: u64 = 4_096;
 
 /// The bytes below a folder that changes meanwhile. Hard links share their file's size.
@@ -32,21 +32,64 @@ pub(crate) fn image_usage(folder: &Path) -> u64 {
     bytes.max(entries * FILE_BYTES_MIN / 2)
 }
 
+/// The bytes below a folder for reports, without what can't be reached.
+pub(crate) fn readable_usage(folder: &Path) -> u64 {
+    measure(folder).0
+}
+
+fn measure(folder: &Path) -> (u64, Coverage) {
+    let mut bytes = 0_u64;
+    let coverage = walk(folder, |_, metadata| {
+        bytes = bytes
+            .saturating_add((metadata.blocks().saturating_mul(512) / links(metadata)).max(FILE_BYTES_MIN));
+    });
+    (bytes, coverage)
+}
+
 fn sum(folder: &Path, mut bytes_of: impl FnMut(&fs::Metadata) -> u64) -> u64 {
-    let (mut folders, mut bytes) = (vec![folder.to_owned()], 0_u64);
+    let mut bytes = 0_u64;
+    match walk(folder, |_, metadata| bytes = bytes.saturating_add(bytes_of(metadata) / links(metadata))) {
+        Coverage::Complete | Coverage::Unreadable => bytes,
+        // Nothing may hide below a path that is too long to open.
+        Coverage::TooDeep => u64::MAX,
+    }
+}
+
+/// The bytes below a folder, or `None` if a part can't be read.
+pub(crate) fn complete_usage(folder: &Path) -> Option<u64> {
+    let (bytes, coverage) = measure(folder);
+    (coverage == Coverage::Complete && folder.is_dir()).then_some(bytes)
+}
+
+fn links(metadata: &fs::Metadata) -> u64 {
+    if metadata.is_dir() { 1 } else { metadata.nlink().max(1) }
+}
+
+/// How much of a tree a walk has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Coverage {
+    Complete,
+    Unreadable,
+    TooDeep,
+}
+
+/// Visits each entry below a folder. Symbolic links are not followed.
+pub(super) fn walk(folder: &Path, mut visit: impl FnMut(&fs::DirEntry, &fs::Metadata)) -> Coverage {
+    let (mut folders, mut coverage) = (vec![folder.to_owned()], Coverage::Complete);
     while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(&folder) {
-            // Nothing may hide below a path that is too long to open.
-            Err(error) if error.kind() == io::ErrorKind::InvalidFilename => return u64::MAX,
-            entries => entries.into_iter().flatten().flatten(),
-        };
-        for (facts, entry) in entries.filter_map(|entry| Some((entry.metadata().ok()?, entry))) {
-            let links = if facts.is_dir() { 1 } else { facts.nlink().max(1) };
-            bytes = bytes.saturating_add(bytes_of(&facts) / links);
-            folders.extend(facts.is_dir().then(|| entry.path()));
+        let entries = fs::read_dir(&folder);
+        coverage = coverage.max(match entries.as_ref().err().map(io::Error::kind) {
+            None | Some(io::ErrorKind::NotFound) => Coverage::Complete,
+            Some(io::ErrorKind::InvalidFilename) => Coverage::TooDeep,
+            Some(_) => Coverage::Unreadable,
+        });
+        for entry in entries.into_iter().flatten().flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            visit(&entry, &metadata);
+            folders.extend(metadata.is_dir().then(|| entry.path()));
         }
     }
-    bytes
+    coverage
 }
 
 /// The files on a device that are deleted but still open, such as a rotated log: their bytes by the control groups
@@ -54,9 +97,9 @@ fn sum(folder: &Path, mut bytes_of: impl FnMut(&fs::Metadata) -> u64) -> u64 {
 pub(crate) fn deleted_files(device: u64) -> BTreeMap<String, u64> {
     let (mut files, list) =
         (BTreeMap::new(), |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten());
-    for process in list(Path::new("/proc")) {
-        let Ok(pid) = process.file_name().to_string_lossy().parse::<u32>() else { continue };
-        let open = list(&process.path().join("fd")).filter_map(|entry| fs::metadata(entry.path()).ok());
+    for pid in atoll_process::stat::pids() {
+        let open =
+            list(format!("/proc/{pid}/fd").as_ref()).filter_map(|entry| fs::metadata(entry.path()).ok());
         let deleted = open.filter(|file| file.nlink() == 0 && file.dev() == device);
         files.extend(deleted.map(|file| (file.ino(), (pid, file.blocks() * 512))));
     }
@@ -66,4 +109,23 @@ pub(crate) fn deleted_files(device: u64) -> BTreeMap<String, u64> {
             bytes;
     }
     totals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_count_and_links_are_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let top = folder.path();
+        std::fs::create_dir(top.join("a")).unwrap();
+        std::fs::write(top.join("a/data"), vec![1; 1 << 20]).unwrap();
+        std::fs::hard_link(top.join("a/data"), top.join("same")).unwrap();
+        std::fs::File::create(top.join("sparse")).unwrap().set_len(1 << 30).unwrap();
+        std::os::unix::fs::symlink("/usr", top.join("link")).unwrap();
+        let bytes = complete_usage(top).unwrap();
+        assert!((1 << 20..(1 << 20) + (64 << 10)).contains(&bytes), "{bytes}");
+        assert_eq!(complete_usage(&top.join("none")), None);
+    }
 }

@@ -1,10 +1,9 @@
 //! Measures what apps have on the host's disk, and carries out [evictions](crate::disk::eviction).
 
-use crate::container::disk;
 use crate::disk::ephemeral::EphemeralStorage;
 use crate::disk::eviction::{EphemeralGrowth, VolumeGrowth};
 use crate::disk::monitor::VolumeUsage;
-use crate::disk::usage::{deleted_files, disk_usage};
+use crate::disk::usage::{deleted_files, disk_usage, readable_usage};
 use crate::disk::{DiskPressure, DiskSpace};
 use crate::instance::HostContext;
 use crate::state::InstanceRecord;
@@ -146,7 +145,7 @@ fn measure_volumes(context: &HostContext) -> Option<Vec<VolumeUsage>> {
             image_bytes: image.size_bytes(),
             is_on_data_disk: device(&image.file).or_else(|| device(&image.folder))
                 == device(&context.storage.data_dir),
-            data_bytes: disk::readable_usage(image.folder),
+            data_bytes: readable_usage(&image.folder),
         })
     });
     Some(usages.collect())
