@@ -10,6 +10,10 @@
   const QUOTAS: [keyof QuotaUsage, string, typeof count][] = [
     ["apps", "Apps", count],
     ["instances", "Instances at most", count],
+    ["memory_bytes", "Memory", bytes],
+    ["cpu_millis", "CPUs", (millis) => count(millis && millis / 1000)],
+    ["volume_bytes", "Volumes", bytes],
+    ["backup_bytes", "Backups", bytes],
     ["domains", "Custom domains", count],
     ["bundle_bytes", "Uploaded files", bytes],
     ["addresses", "Entries of IP lists", count],
