@@ -98,6 +98,19 @@ impl Summary {
         }
     }
 
+    /// Warns if apps would share the dashboard's cookies.
+    pub(super) fn check_public_name(&mut self, config: &NodeConfig) {
+        let suffix = format!(".{}", self.zone);
+        if let Some(name) =
+            config.control.public_name.as_ref().filter(|name| format!(".{name}").ends_with(&suffix))
+        {
+            self.warnings.push(format!(
+                "{name} is in the apps' zone, so an app can sign its visitors out of the dashboard: choose another \
+                 domain if you host others' apps"
+            ));
+        }
+    }
+
     /// Names the commands for the ports that an active ufw has no rule for.
     pub(super) fn check_ufw(&mut self) {
         self.ufw_commands =
