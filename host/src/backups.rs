@@ -5,7 +5,7 @@ pub(crate) mod hook;
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
-use atoll_model::{ObjectId, ServiceSpec};
+use atoll_model::ObjectId;
 use atoll_process::fair_share::FairSemaphore;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::path::PathBuf;

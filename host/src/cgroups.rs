@@ -7,6 +7,7 @@
 pub(crate) mod shares;
 
 use atoll_model::{InstanceId, NodeName, OrgName, Resources};
+use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -121,7 +122,7 @@ impl OrgCgroups {
     /// Why the kernel has killed a process of the instance, if it has.
     pub(crate) fn oom_cause(&self, instance: &InstanceId) -> Option<OomCause> {
         let hierarchy = &self.tree.hierarchy;
-        let group = self.existing(instance).into_iter().find(|group| hierarchy.has_oom_kill(group))?;
+        let group = self.existing(instance).into_iter().find(|group| hierarchy.oom_kills(group) > 0)?;
         let is_own = match hierarchy {
             Hierarchy::Unified(_) => read_sum(&group.join("memory.events"), &["oom"]) > 0,
             Hierarchy::Separate(_) => {
@@ -131,6 +132,15 @@ impl OrgCgroups {
             }
         };
         Some(if is_own { OomCause::OwnLimit } else { OomCause::Host })
+    }
+
+    /// How many processes of a running program the kernel has killed. The engine names a container's group.
+    pub(crate) fn oom_kills(&self, instance: &InstanceId, container_pid: Option<u32>) -> u64 {
+        let hierarchy = &self.tree.hierarchy;
+        let of_container = container_pid.and_then(|pid| hierarchy.memory_group_of(&pid.to_string()));
+        let of_container =
+            of_container.filter(|group| group.starts_with(hierarchy.group("memory", &self.path())));
+        self.existing(instance).iter().chain(&of_container).map(|group| hierarchy.oom_kills(group)).sum()
     }
 
     /// The groups that an instance has.
@@ -143,7 +153,7 @@ impl OrgCgroups {
             .collect()
     }
 
-    /// Removes the groups of an instance whose processes have ended. Blocks until the kernel has noticed that.
+    /// Removes the groups of an instance whose program has ended, and kills the daemons that are left in them. Blocks.
     pub(crate) fn remove(&self, instance: &InstanceId) {
         for group in self.existing(instance) {
             let mut tries = 0;
@@ -152,6 +162,10 @@ impl OrgCgroups {
                 if tries == TRIES {
                     tracing::warn!(group = %group.display(), %cause, "a control group could not be removed");
                     break;
+                }
+                let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+                for pid in members.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)) {
+                    let _has_ended = kill_process(pid, Signal::KILL).is_err();
                 }
                 std::thread::sleep(PAUSE);
             }
@@ -251,21 +265,20 @@ impl Hierarchy {
 
     /// Whether the kernel has killed a process in the group of this one.
     pub(crate) fn own_ran_out_of_memory(&self) -> bool {
-        let (tree, marker) = match self {
-            Self::Unified(root) => (root.clone(), "0::/"),
-            Self::Separate(root) => (root.join("memory"), ":memory:/"),
-        };
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        groups
-            .lines()
-            .find_map(|line| line.split_once(marker))
-            .is_some_and(|(_, path)| self.has_oom_kill(&tree.join(path)))
+        self.memory_group_of("self").is_some_and(|group| self.oom_kills(&group) > 0)
     }
 
-    fn has_oom_kill(&self, group: &Path) -> bool {
+    /// `process` is a name in `/proc`.
+    fn memory_group_of(&self, process: &str) -> Option<PathBuf> {
+        let marker = if matches!(self, Self::Unified(_)) { "0::/" } else { ":memory:/" };
+        let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
+        groups.lines().find_map(|line| line.split_once(marker)).map(|(_, path)| self.group("memory", path))
+    }
+
+    fn oom_kills(&self, group: &Path) -> u64 {
         let file =
             group.join(if matches!(self, Self::Unified(_)) { "memory.events" } else { "memory.oom_control" });
-        read_sum(&file, &["oom_kill"]) > 0
+        read_sum(&file, &["oom_kill"])
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod ephemeral;
 pub(crate) mod eviction;
 pub(crate) mod image;
 pub(crate) mod monitor;
+pub(crate) mod preallocation;
 pub(crate) mod usage;
 
 use crate::capacity::disk_reserve_bytes;

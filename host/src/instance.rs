@@ -12,6 +12,7 @@ mod output;
 mod program;
 mod queue;
 mod record;
+mod resources;
 mod sidecar;
 mod start_error;
 mod stop;
@@ -272,8 +273,8 @@ impl Instance {
                 self.read_queue();
                 Event::Tick
             }
-            Some(()) = OptionFuture::from(self.inputs.space_check.map(tokio::time::sleep_until)) => {
-                self.check_volume_space().await;
+            Some(()) = OptionFuture::from(self.inputs.resource_check.map(tokio::time::sleep_until)) => {
+                self.check_resources().await;
                 Event::Tick
             }
             () = due => Event::Tick,

@@ -38,9 +38,9 @@ pub(super) struct ProgramInputs {
     pub(super) volumes: Option<VolumeLock>,
     /// Whether its volumes have the note that a program has served with them.
     pub(super) has_served: bool,
-    /// When to look at the room in its volumes' disk image next, and the last result.
-    pub(super) space_check: Option<tokio::time::Instant>,
-    pub(super) has_full_volumes: bool,
+    /// The time of the next look for shortages, and the last result.
+    pub(super) resource_check: Option<tokio::time::Instant>,
+    pub(super) shortages: super::resources::Shortages,
     /// The environment variables that have secrets.
     pub(super) secrets: BTreeMap<String, String>,
     /// The secrets that templates refer to, by name.

@@ -352,6 +352,7 @@ impl Instance {
             tail.push_str(&format!("\natoll: {cause}\n"));
             self.append_output(format!("atoll: {cause}\n")).await;
         }
+        self.release_preallocation().await;
         if is_killed || (strays > 0 && is_overdue()) {
             self.note_kill().await;
         }

@@ -53,11 +53,7 @@ impl Instance {
         };
         let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
         warnings.extend(self.saved.volume_warning.iter().chain(&self.saved.disk_warning).cloned());
-        if self.inputs.has_full_volumes {
-            warnings.push(
-                "its volumes are over 95 % full: delete files, or raise their `size` and deploy".to_owned(),
-            );
-        }
+        warnings.extend(self.inputs.shortages.warnings());
         if self.saved.lacks_init {
             warnings.push(
                 "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit (podman) or tini (Docker)"

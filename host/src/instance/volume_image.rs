@@ -1,7 +1,6 @@
 //! Gives an instance's volumes the disk image that their `size` asks for, while the previous instance still serves.
 
 use super::{HostContext, Instance};
-use crate::disk::DiskSpace;
 use crate::volumes::images::ImageCopy;
 use crate::volumes::{VolumeLock, size};
 use atoll_bundle_replica::ProgressReporter;
@@ -15,7 +14,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Control takes a new status for progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -32,21 +30,6 @@ pub(super) struct VolumeResize {
 }
 
 impl Instance {
-    /// Reports when the volumes' image fills up, or has room again: a program may hide its failed writes.
-    pub(super) async fn check_volume_space(&mut self) {
-        self.inputs.space_check = None;
-        let Some(set) = &self.saved.volumes else { return };
-        let image = self.context.storage.volumes.image_of(set);
-        let space =
-            spawn_blocking(move || image.size_bytes().and_then(|_| DiskSpace::of(&image.folder).ok())).await;
-        let Ok(Some(space)) = space else { return };
-        self.inputs.space_check = Some(Instant::now() + SPACE_CHECK_INTERVAL);
-        let is_full = space.free_bytes < space.total_bytes / 20;
-        if std::mem::replace(&mut self.inputs.has_full_volumes, is_full) != is_full {
-            self.report().await;
-        }
-    }
-
     /// `None` if it has no volumes that outlive it, or has them from an earlier start.
     pub(super) fn volume_resize(&self) -> Option<VolumeResize> {
         Some(VolumeResize {

@@ -2,10 +2,12 @@
 //! volume has room.
 
 use super::{Instance, saved_process};
-use crate::disk::ephemeral;
+use crate::disk::{DiskPressure, ephemeral, preallocation};
+use crate::process::Process;
 use crate::state::InstanceRecord;
 use crate::supervisor::Event;
 use crate::volumes::size::{self, SizeLimit, VolumeFull};
+use atoll_model::size::format_size;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -43,8 +45,36 @@ impl Instance {
         limits
     }
 
+    /// Frees the unwritten space of volumes on a disk that is nearly full, once the program has ended.
+    pub(super) async fn release_preallocation(&mut self) {
+        // Only the end of a sandbox or a container proves that no process writes any more.
+        let is_quiet = match self.has_container() {
+            true => self
+                .saved
+                .container
+                .as_ref()
+                .is_some_and(|first| Process::adopt(first.pid, first.start_time).is_none()),
+            false => {
+                !self.saved.separated.is_empty() && self.cgroups().existing(&self.saved.instance).is_empty()
+            }
+        };
+        let applies = is_quiet && self.inputs.volumes.is_some() && self.context.config.hard_disk_limits;
+        let Some(set) = self.saved.volumes.as_ref().filter(|_| applies) else { return };
+        let image = self.context.storage.volumes.image_of(set);
+        let release = tokio::task::spawn_blocking(move || {
+            let is_needed = !image.exists() && DiskPressure::at(&image.folder) == DiskPressure::Hard;
+            is_needed.then(|| preallocation::release(&image.folder))
+        });
+        if let Ok(Some(bytes @ 1..)) = release.await {
+            let size = format_size(bytes);
+            self.append_output(format!(
+                "atoll: the host has freed {size} that the volumes had allocated and not written. A `size` reserves space\n"
+            )).await;
+        }
+    }
+
     pub(super) fn watch_volume_sizes(&mut self) {
-        self.inputs.space_check = self.saved.volumes.as_ref().map(|_| tokio::time::Instant::now());
+        self.inputs.resource_check = Some(tokio::time::Instant::now());
         let limits = self.measured_limits();
         let Some(process) = self.program.process.as_ref().filter(|_| !limits.is_empty()) else { return };
         let record = InstanceRecord { program: saved_process(Some(process)), ..self.saved.clone() };

@@ -1,0 +1,57 @@
+//! Reports shortages that a program survives, and may hide: failed writes, and workers that the kernel has killed.
+
+use super::Instance;
+use crate::disk::DiskSpace;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The shortages of the running program.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Shortages {
+    has_full_volumes: bool,
+    oom_kills: u64,
+}
+
+impl Shortages {
+    pub(super) fn warnings(self) -> impl Iterator<Item = String> {
+        let volumes = "its volumes are over 95 % full: delete files, or raise their `size` and deploy";
+        self.has_full_volumes.then(|| volumes.to_owned()).into_iter().chain(self.oom_warning())
+    }
+
+    fn oom_warning(self) -> Option<String> {
+        let count = self.oom_kills;
+        (count > 0).then(|| {
+            format!("the kernel has killed {count} of its processes for lack of memory: set or raise `resources.memory`")
+        })
+    }
+}
+
+impl Instance {
+    pub(super) async fn check_resources(&mut self) {
+        let image = self.saved.volumes.as_ref().map(|set| self.context.storage.volumes.image_of(set));
+        let (cgroups, instance) = (self.cgroups(), self.saved.instance.clone());
+        let container_pid =
+            self.saved.container.as_ref().filter(|_| self.has_container()).map(|first| first.pid);
+        let has_cgroup = self.has_container() || !self.saved.separated.is_empty();
+        let measurement = spawn_blocking(move || {
+            let space =
+                image.and_then(|image| image.size_bytes().and_then(|_| DiskSpace::of(&image.folder).ok()));
+            (space, cgroups.oom_kills(&instance, container_pid))
+        });
+        let (space, oom_kills) = measurement.await.unwrap_or_default();
+        let repeats = space.is_some() || (has_cgroup && self.program.process.is_some());
+        self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
+        let has_full_volumes = space.is_some_and(|space| space.free_bytes < space.total_bytes / 20);
+        let shortages = Shortages { has_full_volumes, oom_kills };
+        let previous = std::mem::replace(&mut self.inputs.shortages, shortages);
+        if let Some(warning) = shortages.oom_warning().filter(|_| oom_kills > previous.oom_kills) {
+            self.append_output(format!("atoll: {warning}\n")).await;
+        }
+        if previous != shortages {
+            self.report().await;
+        }
+    }
+}
