@@ -52,4 +52,4 @@ pub use fleet::{RemovalState, kill_leftovers};
 pub use host::{BindError, BoundHost, Handles, Host, HostView, ImageSupport, ProbeResult};
 pub use network::NetworkError;
 pub use network::obstacle as isolation_obstacle;
-pub use sandbox::enter as enter_sandbox;
+pub use sandbox::{enter as enter_sandbox, run_vm_agent};

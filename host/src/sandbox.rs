@@ -12,6 +12,8 @@ mod vm;
 
 pub use enter::enter;
 pub(crate) use ownership::{give, is_shared};
+pub use vm::agent::run as run_vm_agent;
+pub(crate) use vm::transport::AGENT_PORT;
 
 use crate::cgroups::Cgroups;
 use crate::config::{Config, SandboxMode, VmConfig};
@@ -26,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use vm::Machine;
+use vm::transport::AgentEndpoint;
 
 /// The first user id of services. systemd's list of reserved ranges has nothing from here on.
 const USERS_FROM: u32 = 1_879_100_000;
@@ -35,6 +38,8 @@ const USERS_FILE: &str = "users.json";
 const TRIAL: &str = "sandbox-trial";
 /// A folder within the instance's folder.
 const SECRETS: &str = "secrets";
+/// A file there, while its program has a virtual machine.
+const AGENT_FILE: &str = "vm-agent.json";
 
 const SANDBOX_ADVICE: &str = "Run the node as root with the shipped unit, check its drop-ins and the disk's free space, \
                               and restart it. Only if all apps may read the node's keys, set `host.sandbox = \"off\"`";
@@ -61,6 +66,8 @@ pub(crate) struct Sandbox {
     cgroups: Vec<PathBuf>,
     /// Groups that its user is in besides its own.
     groups: Vec<u32>,
+    /// Names the agent of its virtual machine, which runs all commands.
+    agent_file: Option<PathBuf>,
 }
 
 /// The instance for which a sandbox is made.
@@ -83,6 +90,8 @@ pub(crate) struct SandboxSpec {
     pub port: u16,
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
+    pub is_udp: bool,
+    pub stop_signal: i32,
 }
 
 impl SandboxSpec {
@@ -117,7 +126,11 @@ pub(crate) struct Launcher {
 }
 
 impl Launcher {
-    /// Wraps a command, so that it runs in the sandbox.
+    pub(crate) fn has_vm(&self) -> bool {
+        self.sandbox.agent_file.is_some()
+    }
+
+    /// Wraps a command, so that it runs where the program does.
     pub(crate) fn through(&self, command: &Command) -> Command {
         self.wrap(command, None)
     }
@@ -245,7 +258,12 @@ impl Sandboxes {
         }
         let failed = |cause: io::Error| format!("its sandbox can't be made: {cause}");
         let user = self.user(cluster).map_err(failed)?;
-        let machine = self.vm.as_ref().map(|vm| machine(vm, occupant));
+        let machine = self.vm.as_ref().map(|vm| machine(vm, occupant, self.launcher.clone()));
+        let agent_file = folder.join(AGENT_FILE);
+        match machine {
+            Some(_) => AgentEndpoint::create(&agent_file).map_err(failed)?,
+            None => drop(std::fs::remove_file(&agent_file)),
+        }
         let resources = match &machine {
             Some(machine) => machine.around(resources),
             None => *resources,
@@ -270,7 +288,9 @@ impl Sandboxes {
         let secrets = Some(folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
         secrets.iter().try_for_each(|secrets| ownership::let_read(secrets, user)).map_err(failed)?;
         let mut seen = Self::seen(occupant);
-        seen.extend(machine.as_ref().map(|machine| machine.images.clone()));
+        seen.extend(
+            machine.iter().flat_map(|machine| [machine.images.clone(), machine.agent_program.clone()]),
+        );
         // Whoever is in the group of this device may use it.
         let kvm = machine.as_ref().and_then(|_| std::fs::metadata("/dev/kvm").ok());
         let groups = kvm.map(|device| device.gid()).into_iter().collect();
@@ -283,6 +303,7 @@ impl Sandboxes {
             names,
             cgroups,
             groups,
+            agent_file: machine.as_ref().map(|_| agent_file),
         };
         let (launcher, machine) = (self.launcher.clone(), machine.map(Arc::new));
         Ok(Some(Launcher { launcher, sandbox: Arc::new(sandbox), machine }))
@@ -322,6 +343,8 @@ impl Sandboxes {
             names,
             cgroups: self.cgroups.of_org(&occupant.cluster.org).existing(&occupant.instance),
             groups: Vec::new(),
+            // COMPAT(3a0bc0ae): a machine that an earlier version has started has no agent.
+            agent_file: Some(occupant.folder.join(AGENT_FILE)).filter(|file| file.exists()),
         };
         Ok(Launcher { launcher: self.launcher.clone(), sandbox: Arc::new(sandbox), machine: None })
     }
@@ -375,7 +398,7 @@ fn check_vm(vm: Option<&VmConfig>) -> Result<(), String> {
     Ok(())
 }
 
-fn machine(vm: &VmConfig, occupant: &SandboxSpec) -> Machine {
+fn machine(vm: &VmConfig, occupant: &SandboxSpec, agent_program: PathBuf) -> Machine {
     let resources = &occupant.resources;
     Machine {
         images: vm.images.clone(),
@@ -385,6 +408,10 @@ fn machine(vm: &VmConfig, occupant: &SandboxSpec) -> Machine {
         processes: resources.processes,
         port: occupant.port,
         calls: occupant.calls.clone(),
+        is_udp: occupant.is_udp,
+        stop_signal: occupant.stop_signal,
+        volumes: occupant.volumes.clone(),
+        agent_program,
     }
 }
 
@@ -404,6 +431,7 @@ fn try_one(data_dir: &Path, launcher: &Path) -> Result<(), String> {
         temporary: temporary.clone(),
         names: Vec::new(),
         cgroups: Vec::new(),
+        agent_file: None,
         groups: Vec::new(),
     };
     let door = Launcher { launcher: launcher.to_owned(), sandbox: Arc::new(sandbox), machine: None };
@@ -471,6 +499,8 @@ mod tests {
                 resources: Resources::default(),
                 port: 0,
                 calls: Vec::new(),
+                is_udp: false,
+                stop_signal: 15,
             };
             occupant.named().iter().map(|path| path.display().to_string()).collect::<Vec<_>>()
         };

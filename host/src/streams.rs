@@ -76,6 +76,14 @@ impl Isolation {
         }
     }
 
+    pub(crate) fn has_vm(&self) -> bool {
+        match self {
+            Self::Sandbox(launcher) => launcher.has_vm(),
+            Self::Network { inner, .. } => inner.has_vm(),
+            Self::None | Self::Container { .. } | Self::Lost(_) => false,
+        }
+    }
+
     /// Puts a command where the program is.
     pub(crate) fn around(&self, command: Command) -> Result<Command, String> {
         match self {

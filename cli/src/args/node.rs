@@ -72,6 +72,12 @@ pub(crate) enum NodeCommand {
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },
+    /// Run a program and its commands inside a microVM; its first process starts it
+    #[command(hide = true)]
+    VmAgent {
+        /// The agent's configuration.
+        config: PathBuf,
+    },
     /// Run the example app's server; hosts start it under `atoll dev --demo`
     #[command(hide = true, disable_help_flag = true)]
     DemoShop {

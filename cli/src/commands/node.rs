@@ -38,6 +38,9 @@ pub(super) fn run(command: NodeCommand, global: &Global) -> Outcome<ExitCode> {
         NodeCommand::Sandbox { described, command } => {
             atoll_host::enter_sandbox(&described, &command).map(ExitCode::from).map_err(Failure::failed)
         }
+        NodeCommand::VmAgent { config } => atoll_host::run_vm_agent(&config)
+            .map(ExitCode::from)
+            .map_err(|error| Failure::failed(error.to_string())),
         NodeCommand::DemoShop { args } => dev::demo::serve(args).map(done),
         NodeCommand::ProbeInstance { listen } => block_on(dev::probe::serve(listen)).map(done),
         NodeCommand::Dev(args) => block_on(dev::run(args)).map(done),

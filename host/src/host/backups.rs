@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl HostView {
@@ -30,6 +31,7 @@ impl HostView {
         if !question.before.is_empty() {
             self.run_before(&set, &question).await?;
         }
+        self.flush_guest(&question.instance).await?;
         let check = blocking(move || {
             volumes.check_for_backup(&set, has_backups).map(|()| volumes.next_generation(&set, &latest))
         });
@@ -58,6 +60,23 @@ impl HostView {
             let hint = if is_up { "" } else { ". The instance was stopping or starting, as in a deploy" };
             format!("the command `before`: {error}{hint}")
         })
+    }
+
+    /// Has a microVM write its memory-mapped files, which the host does not see until then.
+    async fn flush_guest(&self, instance: &str) -> Result<(), String> {
+        let context = self.running(instance).ok().map(|target| target.surroundings);
+        let Some(context) = context.filter(|context| context.enclosure.has_vm()) else { return Ok(()) };
+        match self
+            .streams
+            .spawn(context, vec!["/bin/sync".to_owned()])
+            .await?
+            .wait(sleep(FLUSH_TIMEOUT))
+            .await
+        {
+            Ok((exit, _)) if exit.status == 0 => Ok(()),
+            _ if self.running(instance).is_err() => Ok(()),
+            _ => Err("its virtual machine did not write its cached data: see `atoll logs`".to_owned()),
+        }
     }
 
     /// Waits for an instance that is about to run, as after a reboot: its files would not be at rest for long.

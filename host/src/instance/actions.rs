@@ -103,10 +103,14 @@ impl Instance {
         self.enclosure().around(command).map_err(ProgramError::Enclosed)
     }
 
-    /// The signal that asks a process to end. A container's shim passes the container's own on.
+    /// The signal that asks a process to end. A container's shim and a microVM's agent pass the program's own on.
     fn stop_signal(&self, who: ProcessKind) -> Signal {
-        let name = self.saved.spec.stop_signal.as_deref().filter(|_| who == ProcessKind::Program);
-        name.and_then(parse_signal).unwrap_or(Signal::TERM)
+        let is_direct = who == ProcessKind::Program && self.saved.separated != "vm";
+        if is_direct { self.program_stop_signal() } else { Signal::TERM }
+    }
+
+    pub(super) fn program_stop_signal(&self) -> Signal {
+        self.saved.spec.stop_signal.as_deref().and_then(parse_signal).unwrap_or(Signal::TERM)
     }
 
     fn signal(&self, who: ProcessKind, signal: Signal) {

@@ -128,11 +128,6 @@ impl Instance {
         let (spec, folder, output) =
             (self.saved.spec.clone(), self.working_dir(), self.output.log.path().to_owned());
         let (builder, sandbox) = (self.builder().await?, self.sandbox_maker());
-        let has_other_signal = self.saved.spec.stop_signal.as_ref().is_some_and(|name| name != "SIGTERM");
-        if has_other_signal && self.context.runtime.sandboxes.kind() == "vm" {
-            return Err("this host runs it in a microVM, which only passes SIGTERM on: remove `stop_signal`"
-                .to_owned());
-        }
         // In a virtual machine, the program's output is a console.
         let relay = self
             .context
@@ -216,6 +211,8 @@ impl Instance {
             resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },
             calls: self.listener_ports().collect(),
+            is_udp: saved.spec.protocol == Protocol::Udp,
+            stop_signal: self.program_stop_signal().as_raw(),
         }
     }
 

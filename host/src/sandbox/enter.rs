@@ -1,5 +1,6 @@
 //! Puts the present process into a sandbox, and makes it the program.
 
+use super::vm::transport::AgentEndpoint;
 use super::vm::{self, Machine};
 use super::{PRIVATE, Sandbox, ownership, syscalls};
 use crate::program::{find, start_fault};
@@ -27,10 +28,17 @@ pub fn enter(described: &str, command: &[OsString]) -> Result<u8, String> {
     let (sandbox, machine) =
         described.map_err(|_| "the sandbox is not described as this version expects".to_owned())?;
     let (program, arguments) = command.split_first().ok_or("which command?")?;
+    let agent = sandbox.agent_file.as_deref().map(AgentEndpoint::read).transpose();
+    let agent = agent.map_err(|cause| format!("cannot find its virtual machine: {cause}"))?;
     lock_in(&sandbox).map_err(|why| format!("cannot enter the sandbox: {why}"))?;
+    if let (Some(agent), None) = (&agent, &machine) {
+        return vm::exec::run(agent, command).map_err(|cause| format!("its virtual machine: {cause}"));
+    }
     let program = &find_program(program)?.into_os_string();
     if let Some(machine) = machine {
-        let ended = vm::run(&machine, sandbox.user, &[std::slice::from_ref(program), arguments].concat());
+        let agent = agent.ok_or("its virtual machine has no agent")?;
+        let ended =
+            vm::run(&machine, &agent, sandbox.user, &[std::slice::from_ref(program), arguments].concat());
         return ended.map_err(|cause| format!("its virtual machine can't be started: {cause}"));
     }
     let cause = next_command(program, arguments).exec();

@@ -3,6 +3,12 @@
 //! The machine sees the files that the sandbox shows, and its port is forwarded. `infra/vm` makes its kernel and its first
 //! process.
 
+pub(super) mod agent;
+pub(super) mod exec;
+mod initrd;
+pub(super) mod transport;
+
+use agent::AgentConfig;
 use atoll_model::Resources;
 use atoll_process::files::private_dir;
 use serde::{Deserialize, Serialize};
@@ -18,6 +24,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
+use transport::{AGENT_PORT, AgentEndpoint};
 
 pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// The host's loopback, as the machine reaches it.
@@ -45,10 +52,17 @@ pub(crate) struct Machine {
     pub port: u16,
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
+    pub is_udp: bool,
+    pub stop_signal: i32,
+    pub volumes: Vec<PathBuf>,
+    /// This program, which runs the [agent].
+    pub agent_program: PathBuf,
 }
 
 /// What QEMU needs beside the machine's memory.
 const OVERHEAD_BYTES: u64 = 256 << 20;
+/// The agent's threads count as the user's processes.
+const AGENT_THREADS: u32 = 4;
 
 impl Machine {
     /// The limits around the machine. Those of the program's processes apply in it.
@@ -59,50 +73,90 @@ impl Machine {
 }
 
 /// Runs a command in the machine, with this process's environment and folder. Returns its exit status.
-pub(super) fn run(machine: &Machine, user: u32, command: &[OsString]) -> io::Result<u8> {
+pub(super) fn run(
+    machine: &Machine,
+    agent: &AgentEndpoint,
+    user: u32,
+    command: &[OsString],
+) -> io::Result<u8> {
     let here = std::env::temp_dir().join(format!("vm-{}", std::process::id()));
     private_dir(&here)?;
-    let ended = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?
-        .block_on(run_in(machine, user, command, &here));
+    let ended =
+        prepare(machine, agent, user, command, &here).and_then(|()| block_on(run_in(machine, agent, &here)));
     let status = fs::read_to_string(here.join("status")).ok().and_then(|text| text.trim().parse().ok());
     let _removed = fs::remove_dir_all(&here).is_ok();
     let ended = ended?;
     Ok(match (status, ended.signal()) {
         (Some(status), _) => status,
-        (None, Some(signal)) => u8::try_from(128 + signal).unwrap_or(NO_STATUS),
+        (None, Some(signal)) => exit_code(-1, signal),
         (None, None) => NO_STATUS,
     })
 }
 
-async fn run_in(
+/// The exit status that a shell would report.
+fn exit_code(status: i32, signal: i32) -> u8 {
+    u8::try_from(if signal > 0 { 128 + signal } else { status }).unwrap_or(NO_STATUS)
+}
+
+fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(work);
+    // A read of standard input may never end.
+    runtime.shutdown_background();
+    result
+}
+
+/// Writes the files that the guest's first process reads.
+fn prepare(
     machine: &Machine,
+    agent: &AgentEndpoint,
     user: u32,
     command: &[OsString],
     here: &Path,
+) -> io::Result<()> {
+    let inside = |text: &OsString| from_inside(&text.to_string_lossy(), &machine.calls);
+    let limit = machine.processes.map(|most| format!("--nproc={}", most.saturating_add(AGENT_THREADS)));
+    let limit = limit.into_iter().flat_map(|limit| ["/usr/bin/prlimit".to_owned(), limit]);
+    let environment = atoll_process::deferred_env::next_environment();
+    let config = AgentConfig {
+        token: agent.token,
+        command: limit.chain(command.iter().map(inside)).collect(),
+        environment: environment
+            .iter()
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), inside(value)))
+            .collect(),
+        folder: std::env::current_dir()?,
+        stop_signal: machine.stop_signal,
+        calls: machine.calls.clone(),
+    };
+    // The first process is outside of the guest's root, where a symbolic link would lead elsewhere.
+    let volumes = machine.volumes.iter().map(|volume| Ok(format!("{}\n", volume.canonicalize()?.display())));
+    let files = [
+        ("user", user.to_string()),
+        // As `/proc/net/tcp` has it.
+        ("port", format!("{:04X}", machine.port)),
+        ("volumes", volumes.collect::<io::Result<_>>()?),
+        ("agent", machine.agent_program.display().to_string()),
+        ("config", here.join("agent.json").display().to_string()),
+        ("agent.json", serde_json::to_string(&config)?),
+    ];
+    files.iter().try_for_each(|(name, text)| fs::write(here.join(name), text))?;
+    initrd::write(&machine.images.join("initrd"), &here.join("initrd"))
+}
+
+async fn run_in(
+    machine: &Machine,
+    agent: &AgentEndpoint,
+    here: &Path,
 ) -> io::Result<std::process::ExitStatus> {
-    fs::write(here.join("user"), user.to_string())?;
-    // As `/proc/net/tcp` has it.
-    fs::write(here.join("port"), format!("{:04X}", machine.port))?;
-    fs::write(here.join("script"), here.join("run").display().to_string())?;
-    fs::write(
-        here.join("run"),
-        script(
-            machine,
-            atoll_process::deferred_env::next_environment().into_iter(),
-            &std::env::current_dir()?,
-            command,
-        ),
-    )?;
     let mut stop = signal(SignalKind::terminate())?;
     let mut qemu = Command::new(QEMU);
     // Of its own group: what is meant for the program must not end the machine.
-    qemu.args(arguments(machine, here)).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
+    qemu.args(arguments(machine, agent, here)).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
     let mut qemu = qemu.spawn()?;
     let forwarded = forward(machine, here);
     tokio::pin!(forwarded);
-    let mut is_forwarded = machine.port == 0;
+    let mut is_forwarded = machine.port == 0 || machine.is_udp;
     loop {
         tokio::select! {
             ended = qemu.wait() => return ended,
@@ -142,7 +196,7 @@ async fn forward(machine: &Machine, here: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn arguments(machine: &Machine, here: &Path) -> Vec<String> {
+fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<String> {
     let kind =
         format!("microvm,accel={},x-option-roms=off,isa-serial=on,rtc=on,pit=on,pic=on", machine.accelerator);
     let share = |id: &str, path: &Path| {
@@ -155,7 +209,10 @@ fn arguments(machine: &Machine, here: &Path) -> Vec<String> {
             format!("virtio-9p-device,fsdev={id},mount_tag={id}"),
         ]
     };
-    let image = |name: &str| machine.images.join(name).display().to_string();
+    let mut network = format!("user,id=net,hostfwd=tcp:{}:{AGENT_PORT}-{LOOPBACK}:{AGENT_PORT}", agent.ip);
+    if machine.is_udp {
+        network.push_str(&format!(",hostfwd=udp:{LOOPBACK}:{0}-{LOOPBACK}:{0}", machine.port));
+    }
     let own = [
         ("-M", kind),
         ("-cpu", "max".to_owned()),
@@ -163,10 +220,10 @@ fn arguments(machine: &Machine, here: &Path) -> Vec<String> {
         ("-smp", machine.processors.to_string()),
         ("-display", "none".to_owned()),
         ("-serial", "stdio".to_owned()),
-        ("-kernel", image("kernel")),
-        ("-initrd", image("initrd")),
+        ("-kernel", machine.images.join("kernel").display().to_string()),
+        ("-initrd", here.join("initrd").display().to_string()),
         ("-append", "console=ttyS0 quiet loglevel=3 no_timer_check panic=-1 reboot=t".to_owned()),
-        ("-netdev", "user,id=net".to_owned()),
+        ("-netdev", network),
         ("-qmp", format!("unix:{},server=on,wait=off", here.join(MONITOR).display())),
         ("-device", "virtio-net-device,netdev=net".to_owned()),
     ];
@@ -174,37 +231,8 @@ fn arguments(machine: &Machine, here: &Path) -> Vec<String> {
     // Emulated, the machine measures its clock by its own timer only if both count instructions. Else it may never start.
     let clock = (machine.accelerator == "tcg").then(|| ("-icount", "shift=auto".to_owned()));
     let own = own.into_iter().chain(clock).flat_map(|(name, value)| [name.to_owned(), value]);
-    flags.into_iter().chain(own).chain(share("root", Path::new("/"))).chain(share("here", here)).collect()
-}
-
-/// A shell script that becomes the command. It removes itself, since the environment has secrets.
-fn script(
-    machine: &Machine,
-    environment: impl Iterator<Item = (OsString, OsString)>,
-    folder: &Path,
-    command: &[OsString],
-) -> String {
-    let quoted = |text: &str| format!("'{}'", from_inside(text, &machine.calls).replace('\'', r"'\''"));
-    let is_name = |name: &str| {
-        !name.starts_with(|c: char| c.is_ascii_digit())
-            && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
-    };
-    let mut script = "rm -f -- \"$0\"\n".to_owned();
-    for (name, value) in environment {
-        if let (Some(name), Some(value)) = (name.to_str().filter(|name| is_name(name)), value.to_str()) {
-            script.push_str(&format!("export {name}={}\n", quoted(value)));
-        }
-    }
-    script.push_str(&format!("cd {}\nexec", quoted(&folder.display().to_string())));
-    if let Some(most) = machine.processes {
-        script.push_str(&format!(" prlimit --nproc={most}"));
-    }
-    for word in command {
-        script.push(' ');
-        script.push_str(&quoted(&word.to_string_lossy()));
-    }
-    script.push('\n');
-    script
+    let shares = [share("root", Path::new("/")), share("uncached", Path::new("/")), share("here", here)];
+    flags.into_iter().chain(own).chain(shares.into_iter().flatten()).collect()
 }
 
 /// Replaces the addresses of the services that the program calls: the host's loopback is not its own.
@@ -237,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_is_quoted_for_the_shell() {
+    fn a_comma_in_a_path_is_no_option() {
         let machine = Machine {
             images: "/vm".into(),
             accelerator: "tcg".to_owned(),
@@ -246,11 +274,14 @@ mod tests {
             processes: None,
             port: 80,
             calls: Vec::new(),
+            is_udp: false,
+            stop_signal: 15,
+            volumes: Vec::new(),
+            agent_program: "/atoll".into(),
         };
-        let environment = [("A", "it's"), ("B-C", "x"), ("1D", "x")].map(|(n, v)| (n.into(), v.into()));
-        let command = ["echo", "$A; b"].map(OsString::from);
-        let script = script(&machine, environment.into_iter(), Path::new("/srv"), &command);
-        assert_eq!(script, "rm -f -- \"$0\"\nexport A='it'\\''s'\ncd '/srv'\nexec 'echo' '$A; b'\n");
-        assert!(arguments(&machine, Path::new("/a,b")).iter().any(|word| word.contains("path=/a,,b,")));
+        let agent = AgentEndpoint { ip: std::net::Ipv4Addr::LOCALHOST, token: 1 };
+        assert!(
+            arguments(&machine, &agent, Path::new("/a,b")).iter().any(|word| word.contains("path=/a,,b,"))
+        );
     }
 }

@@ -120,7 +120,7 @@ async fn start_in_container(engine: Engine, name: &str, wish: RunCommand) -> Res
 }
 
 /// Starts a command in the instance's folder, with its environment. Words stay as they are.
-pub(super) async fn start(
+pub(crate) async fn start(
     instance: ExecContext,
     wish: RunCommand,
     launcher: PathBuf,
@@ -132,8 +132,8 @@ pub(super) async fn start(
         None => (None, None),
         Some(terminal) => {
             let size = size_of(terminal.rows, terminal.columns);
-            let opened =
-                Terminal::open(size).map_err(|cause| format!("its host has no terminal: {cause}"))?;
+            let opened = Terminal::open(size, instance.enclosure.has_vm())
+                .map_err(|cause| format!("its host has no terminal: {cause}"))?;
             (Some(opened.0), Some(opened.1))
         }
     };
@@ -199,7 +199,7 @@ fn command(instance: &ExecContext, wish: &RunCommand) -> Result<Command, String>
 
 impl RunningCommand {
     /// Serves the client until the command has ended and everything was sent, or until the client is gone.
-    pub(super) async fn serve(self, (sender, mut receiver): (LinkSender, LinkReceiver)) {
+    pub(crate) async fn serve(self, (sender, mut receiver): (LinkSender, LinkReceiver)) {
         let Self { mut process, input, output, errors, terminal } = self;
         let is_terminal = terminal.is_some();
         let ended = CancellationToken::new();

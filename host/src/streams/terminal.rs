@@ -3,7 +3,7 @@
 use atoll_streams::WindowSize;
 use rustix::io::ioctl_fionbio;
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
-use rustix::termios::{Winsize, tcsetwinsize};
+use rustix::termios::{OptionalActions, Winsize, tcgetattr, tcsetattr, tcsetwinsize};
 use std::io;
 use std::os::fd::OwnedFd;
 use tokio::net::unix::pipe::{Receiver, Sender};
@@ -20,13 +20,18 @@ pub(super) struct Terminal {
 pub(super) struct Size(OwnedFd);
 
 impl Terminal {
-    /// Opens a terminal. Returns the command's side too.
-    pub(super) fn open(size: WindowSize) -> io::Result<(Self, OwnedFd)> {
+    /// Opens a terminal. Returns the command's side too. A raw one only passes bytes on, to another terminal.
+    pub(super) fn open(size: WindowSize, is_raw: bool) -> io::Result<(Self, OwnedFd)> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let ours = openpt(flags)?;
         grantpt(&ours)?;
         unlockpt(&ours)?;
         let theirs = ioctl_tiocgptpeer(&ours, flags)?;
+        if is_raw {
+            let mut modes = tcgetattr(&theirs)?;
+            modes.make_raw();
+            tcsetattr(&theirs, OptionalActions::Now, &modes)?;
+        }
         ioctl_fionbio(&ours, true)?;
         // A terminal is polled, read and written like a pipe.
         let (input, output) = (

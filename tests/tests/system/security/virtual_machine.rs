@@ -3,6 +3,7 @@
 use atoll_testkit::{Options, Platform, require, wait_for};
 use rustix::process::Signal;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -29,9 +30,7 @@ from = ["worker"]
 to   = "web"
 "#;
 
-#[test]
-fn a_program_runs_in_a_virtual_machine() {
-    require!("basics", "root", "qemu", "kernel", "busybox");
+fn start() -> Platform {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/vm");
     let made = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/vm/build"))
         .arg(&images)
@@ -46,6 +45,13 @@ fn a_program_runs_in_a_virtual_machine() {
     let vm = format!("\n[host.vm]\nimages = {:?}\naccelerator = \"tcg\"\n", images.canonicalize().unwrap());
     fs::write(&config, text.replace("sandbox = \"off\"\n", "sandbox = \"vm\"\n") + &vm).unwrap();
     platform.restart("cdg1-host", Signal::TERM);
+    platform
+}
+
+#[test]
+fn a_program_runs_in_a_virtual_machine() {
+    require!("basics", "root", "qemu", "kernel", "busybox");
+    let platform = start();
     let folder = platform.manifest("boxed", &MANIFEST.replace("$EXIT", "sleep 1000"));
     fs::write(folder.join("page"), "hello").unwrap();
     fs::write(
@@ -69,4 +75,54 @@ fn a_program_runs_in_a_virtual_machine() {
     let tail = exit["output_tail"].as_str().unwrap();
     assert!(tail.contains("hello"), "{tail}");
     assert!(!tail.contains(String::from_utf8(own_kernel).unwrap().trim()), "{tail}");
+}
+
+const JOURNAL: &str = r#"manifest = 1
+app = "journal"
+regions.cdg.min = 1
+
+[service.web]
+run = ["sh", "start"]
+files = ["start", "cgi-bin/"]
+public = true
+stop_signal = "SIGINT"
+volume = [{ name = "data" }]
+check = [{ kind = "exec", run = ["test", "-e", "/dev/shm/in-guest"], timeout = "30s", grace = "5m" }, { kind = "tcp", grace = "5m" }]
+backup.before = ["sh", "-c", "cat /dev/shm/in-guest >>$VOLUME_DATA/log"]
+"#;
+const START: &str = "trap 'echo stopped >>$VOLUME_DATA/log; exit' INT; echo hook >/dev/shm/in-guest
+busybox httpd -f -p 127.0.0.1:$PORT";
+const APPEND: &str = "#!/bin/sh\necho; echo app >>$VOLUME_DATA/log; cat $VOLUME_DATA/log\n";
+
+#[test]
+fn the_program_its_commands_and_backups_see_one_volume() {
+    require!("basics", "root", "qemu", "kernel", "busybox");
+    let platform = start();
+    let (folder, atoll) = (platform.manifest("journal", JOURNAL), platform.atoll());
+    fs::create_dir(folder.join("cgi-bin")).unwrap();
+    fs::write(folder.join("start"), START).unwrap();
+    fs::write(folder.join("cgi-bin/append"), APPEND).unwrap();
+    fs::set_permissions(folder.join("cgi-bin/append"), fs::Permissions::from_mode(0o755)).unwrap();
+    platform.deploy(&folder);
+    let append = || platform.curl(&platform.edges()[0], "journal", "/cgi-bin/append").run().text();
+    let exec = |script: &str| atoll.run(&["exec", "journal/web", "--", "sh", "-c", script]);
+    assert_eq!(append(), "app\n");
+    assert!(
+        exec("echo exec >>$VOLUME_DATA/log; echo failure >&2; exit 9")
+            .expect_code(9)
+            .stderr
+            .contains("failure")
+    );
+    assert_eq!(append(), "app\nexec\napp\n");
+    let _backup = atoll.run(&["backups", "create", "journal/web"]).expect_code(0);
+    let backup = platform.api("/v1/backups?app=journal")[0]["id"].as_str().unwrap().to_owned();
+
+    platform.restart("cdg1-host", Signal::KILL);
+    wait_for("the next host finds the agent", Duration::from_secs(60), || {
+        (exec("cat /dev/shm/in-guest").stdout == "hook\n").then_some(())
+    });
+    let _restart = atoll.run(&["restart", "journal"]).expect_code(0);
+    assert_eq!(append(), "app\nexec\napp\nhook\nstopped\napp\n");
+    let _restore = atoll.run(&["backups", "restore", &backup]).expect_code(0);
+    assert_eq!(append(), "app\nexec\napp\nhook\napp\n");
 }

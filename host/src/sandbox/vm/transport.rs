@@ -1,0 +1,65 @@
+//! The connection to the agent in a microVM: a link of stream frames over a port that QEMU forwards.
+//!
+//! The agent sends an empty frame, and the client an [`ExecRequest`]. The frames of `atoll exec` follow.
+
+use atoll_process::files::write_atomic;
+use atoll_streams::{LinkReceiver, LinkSender, WINDOW, WindowSize};
+use atoll_wire::Message;
+use atoll_wire::node::StreamPiece;
+use futures_util::{SinkExt, StreamExt};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio_util::codec::LengthDelimitedCodec;
+
+/// The agent's port on both sides, above the ephemeral ones.
+pub(crate) const AGENT_PORT: u16 = 61_022;
+/// Maximum size of a request, which must fit the link's window.
+pub(super) const REQUEST_BYTES_MAX: usize = WINDOW / 2;
+
+/// Where the host reaches an agent. Instances may share the host's network, so each has an address and a token.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AgentEndpoint {
+    pub(super) ip: Ipv4Addr,
+    pub(super) token: u128,
+}
+
+impl AgentEndpoint {
+    /// Writes a new one to a file that only the host reads.
+    pub(crate) fn create(file: &Path) -> io::Result<()> {
+        let ip = Ipv4Addr::new(127, rand::random_range(128..255), rand::random(), rand::random());
+        write_atomic(file, &serde_json::to_vec(&Self { ip, token: rand::random() })?, 0o600)
+    }
+
+    pub(crate) fn read(file: &Path) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&std::fs::read(file)?)?)
+    }
+}
+
+/// A command for the agent. It gets the program's environment and folder.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ExecRequest {
+    pub token: u128,
+    pub command: Vec<String>,
+    /// The value of `TERM`, and the size.
+    pub terminal: Option<(String, WindowSize)>,
+}
+
+pub(super) fn link(connection: TcpStream) -> (LinkSender, LinkReceiver) {
+    let _is_slower = connection.set_nodelay(true).is_err();
+    let (reader, writer) = connection.into_split();
+    let mut codec = LengthDelimitedCodec::builder();
+    codec.max_frame_length(WINDOW);
+    let (mut writer, (outgoing, mut pieces)) = (codec.new_write(writer), mpsc::channel::<StreamPiece>(2));
+    tokio::spawn(async move {
+        while let Some(piece) = pieces.recv().await
+            && writer.send(bytes::Bytes::from(piece.encode_to_vec())).await.is_ok()
+        {}
+    });
+    let incoming =
+        codec.new_read(reader).map(|message| StreamPiece::decode(message?).map_err(io::Error::other));
+    atoll_streams::link(incoming, outgoing)
+}
