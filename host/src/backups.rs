@@ -1,6 +1,7 @@
 //! Backs volumes up and restores them, when control asks for it. Control decides when, and where the files go.
 
 pub(crate) mod hook;
+mod partial_dumps;
 
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};

@@ -56,6 +56,12 @@ impl ProcessFamily {
         members
     }
 
+    /// Signals all of its processes.
+    pub(crate) fn signal(&self, signal: Signal) {
+        crate::process::signal_group(self.leader, signal);
+        self.signal_strays(signal);
+    }
+
     /// Signals the processes outside of the leader's group, which is signalled as a whole. Returns their number.
     pub(crate) fn signal_strays(&self, signal: Signal) -> usize {
         let group = |pid: u32| Stat::of(pid).map(|stat| stat.group);

@@ -59,6 +59,15 @@ pub(crate) struct ExitInfo {
     pub signal: i32,
 }
 
+/// Waits until a process group has no live member.
+pub(crate) async fn group_ended(group: u32) {
+    let lives =
+        move || pids().into_iter().filter_map(Stat::of).any(|stat| stat.group == group && !stat.ended);
+    while tokio::task::spawn_blocking(lives).await.unwrap_or(false) {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
 impl Process {
     /// Starts `command` as the leader of a new group, without input. Appends its output to `output`.
     pub(crate) fn start(command: &mut Command, output: &Path) -> io::Result<Self> {
@@ -153,13 +162,8 @@ impl Process {
     /// for the program that it has started. Cancel-safe.
     pub(crate) async fn ended_by(&mut self, deadline: Option<Instant>) -> ExitInfo {
         self.leader_ended().await;
-        let group = self.pid;
-        let lives =
-            move || pids().into_iter().filter_map(Stat::of).any(|stat| stat.group == group && !stat.ended);
-        while deadline.is_some_and(|deadline| Instant::now() < deadline)
-            && tokio::task::spawn_blocking(lives).await.unwrap_or(false)
-        {
-            tokio::time::sleep(POLL).await;
+        if let Some(deadline) = deadline.filter(|deadline| Instant::now() < *deadline) {
+            let _is_overdue = tokio::time::timeout_at(deadline.into(), group_ended(self.pid)).await;
         }
         self.ended().await
     }
@@ -188,7 +192,7 @@ impl Process {
         }
     }
 
-    async fn leader_ended(&self) {
+    pub(crate) async fn leader_ended(&self) {
         if self.child.is_none() {
             while procfs::is_alive(self.pid, self.start_time) {
                 tokio::time::sleep(POLL).await;

@@ -109,6 +109,7 @@ pub(crate) struct ExecTarget {
     pub org: atoll_model::OrgName,
     pub surroundings: ExecContext,
     pub volume_limits: Vec<SizeLimit>,
+    pub program: Option<SavedProcess>,
     pub protocol: Protocol,
     pub address: SocketAddr,
     /// Its own network, if it has one.

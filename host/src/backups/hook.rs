@@ -1,21 +1,30 @@
 //! Runs a service's command `before` a backup, and stops it before its dump takes the room that the service needs.
 
+use super::partial_dumps::PartialDumps;
 use crate::check::CheckError;
 use crate::disk::DiskSpace;
 use crate::expand::expand;
 use crate::process::ExitInfo;
+use crate::streams::command::RunningCommand;
 use crate::streams::{ExecTarget, Streams};
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_model::ObjectId;
 use atoll_model::size::format_size;
+use atoll_process::Stat;
 use atoll_process::files::blocking;
+use rustix::process::Signal;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// After SIGTERM, a command is killed once it has taken this much time or space.
+const GRACE: Duration = Duration::from_secs(5);
+const GRACE_BYTES: u64 = 32 << 20;
+/// The time for a write in progress, after SIGSTOP.
+const PAUSE_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs the command beside the instance that has the volumes. The error is for the app's developer.
 pub(crate) async fn run(
@@ -28,7 +37,9 @@ pub(crate) async fn run(
     let image_bytes = blocking(|| image.size_bytes());
     let limits = instance.volume_limits.into_iter().map(|limit| SizeLimit { includes_dump: true, ..limit });
     let limits = size::unenforced(limits.collect(), image_bytes);
-    size::room(&limits).await.map_err(|full| format!("it was not started, because {full}"))?;
+    size::room(&limits)
+        .await
+        .map_err(|full| format!("it was not started, because {full}; or delete an earlier dump"))?;
     blocking(|| volumes.allow_dumps(set, &limits)).map_err(|error| error.to_string())?;
 
     let words = words.iter().map(|word| expand(word, &instance.surroundings.environment));
@@ -49,7 +60,15 @@ pub(crate) async fn run(
             () = sleep(TIMEOUT) => format!("`{name}` did not end within an hour"),
         }
     };
-    match streams.spawn(instance.surroundings, words).await?.wait(abort).await? {
+    let result = supervise(streams.spawn(instance.surroundings, words).await?, &image.folder, abort).await?;
+    // The end of a program signals the commands beside it, and a shell with a trap then exits with 0.
+    let program = instance
+        .program
+        .and_then(|saved| Stat::of(saved.pid).filter(|stat| stat.start_time == saved.start_time));
+    if program.is_none_or(|stat| stat.ended) {
+        return Err("the service's program has ended meanwhile, as in a deploy or a restart".to_owned());
+    }
+    match result {
         // A restore would refuse a backup that does not fit.
         (ExitInfo { status: 0, .. }, _) => {
             size::room(&limits).await.map(drop).map_err(|full| format!("with its output, {full}"))
@@ -59,6 +78,50 @@ pub(crate) async fn run(
         }
         (ExitInfo { signal, .. }, _) => Err(format!("`{name}` was ended by signal {signal}")),
     }
+}
+
+/// Waits for the command. After an abort, it gives back the room of its unfinished files.
+async fn supervise(
+    command: RunningCommand,
+    folder: &Path,
+    abort: impl Future<Output = String>,
+) -> Result<(ExitInfo, Vec<u8>), String> {
+    let (find_family, mut exit) = (command.family_finder(), std::pin::pin!(command.wait()));
+    let cause = tokio::select! {
+        exit = &mut exit => return Ok(exit),
+        cause = abort => cause,
+    };
+    // A container's command may write before the engine names its process.
+    let search = async {
+        loop {
+            match find_family() {
+                Some(family) => return family,
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    let Ok(family) = timeout(GRACE, search).await else { return Err(cause) };
+    blocking(|| family.signal(Signal::STOP));
+    sleep(PAUSE_DELAY).await;
+    let (dumps, free) = blocking(|| {
+        let dumps = PartialDumps::of(&family.members(), folder);
+        let free = DiskSpace::of(folder).map_or(0, |space| space.free_bytes);
+        family.signal(Signal::TERM);
+        family.signal(Signal::CONT);
+        (dumps, free)
+    });
+    let has_ended = tokio::select! {
+        _ = &mut exit => true,
+        _ = timeout(GRACE, free_below(folder, free - GRACE_BYTES.min(free / 2))) => false,
+    };
+    blocking(|| family.signal(Signal::KILL));
+    if !has_ended {
+        let _is_stuck = timeout(GRACE, exit).await;
+    }
+    Err(match blocking(|| dumps.truncate()).as_slice() {
+        [] => cause,
+        names => format!("{cause}. Its unfinished output was emptied: {}", names.join(", ")),
+    })
 }
 
 /// The free space at which the command is stopped: ahead of evictions, yet a small dump works on a disk that is low.

@@ -109,6 +109,12 @@ impl ExecSession {
         (atoll_process::Stat::of(*pid)?.start_time == *start_time).then_some(*pid)
     }
 
+    /// Its process group, which may outlive it.
+    pub(crate) fn group(&self) -> Option<u32> {
+        let SavedProcess { pid, start_time } = self.process.get()?;
+        atoll_process::Stat::of(*pid).is_none_or(|stat| stat.start_time == *start_time).then_some(*pid)
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         self.process.get().into_iter().for_each(|process| exec::signal(process, signal));
     }

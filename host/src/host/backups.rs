@@ -51,28 +51,16 @@ impl HostView {
                 return Err("the service does not run, and its backup needs what `before` writes".to_owned());
             }
         };
-        hook::run(&self.streams, (&self.volumes, set), instance, &question.before).await.map_err(|error| {
-            let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
-            let is_up = board.iter().any(|(id, shown)| {
-                id.as_str() == question.instance
-                    && matches!(shown.view.state, State::Healthy | State::Unhealthy)
-            });
-            let hint = if is_up { "" } else { ". The instance was stopping or starting, as in a deploy" };
-            format!("the command `before`: {error}{hint}")
-        })
+        let result = hook::run(&self.streams, (&self.volumes, set), instance, &question.before).await;
+        result.map_err(|error| format!("the command `before`: {error}"))
     }
 
     /// Has a microVM write its memory-mapped files, which the host does not see until then.
     async fn flush_guest(&self, instance: &str) -> Result<(), String> {
         let context = self.running(instance).ok().map(|target| target.surroundings);
         let Some(context) = context.filter(|context| context.enclosure.has_vm()) else { return Ok(()) };
-        match self
-            .streams
-            .spawn(context, vec!["/bin/sync".to_owned()])
-            .await?
-            .wait(sleep(FLUSH_TIMEOUT))
-            .await
-        {
+        let sync = self.streams.spawn(context, vec!["/bin/sync".to_owned()]).await?;
+        match tokio::time::timeout(FLUSH_TIMEOUT, sync.wait()).await {
             Ok((exit, _)) if exit.status == 0 => Ok(()),
             _ if self.running(instance).is_err() => Ok(()),
             _ => Err("its virtual machine did not write its cached data: see `atoll logs`".to_owned()),

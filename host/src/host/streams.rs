@@ -38,6 +38,7 @@ impl HostView {
             network: network.map_err(|cause| format!("its network can't be entered: {cause}"))?,
             surroundings: shown.surroundings.clone(),
             volume_limits: shown.volume_limits.clone(),
+            program: shown.saved.program.clone(),
             protocol: shown.saved.spec.protocol,
             address: SocketAddr::new(shown.saved.ip, shown.saved.port),
         })

@@ -56,6 +56,24 @@ impl KillOnDrop {
         ended
     }
 
+    /// Cancel-safe.
+    async fn group_ended(&mut self) -> ExitInfo {
+        let group = match &self.process {
+            CommandProcess::Local(process) => {
+                process.leader_ended().await;
+                Some(process.pid())
+            }
+            CommandProcess::InContainer(session) => {
+                session.ended().await;
+                session.group()
+            }
+        };
+        if let Some(group) = group {
+            crate::process::group_ended(group).await;
+        }
+        self.ended().await
+    }
+
     /// Its descendants, which shells and `timeout` put into other process groups.
     fn family(&self) -> Option<ProcessFamily> {
         let pid = match &self.process {
@@ -238,9 +256,23 @@ impl RunningCommand {
         }
     }
 
-    /// Runs the command without input, and returns its exit and the end of its standard error. If `abort` comes first,
-    /// the command gets time to clean up.
-    pub(crate) async fn wait<E>(self, abort: impl Future<Output = E>) -> Result<(ExitInfo, Vec<u8>), E> {
+    /// Finds the command's processes at a later time: an engine starts it with a delay.
+    pub(crate) fn family_finder(&self) -> Box<dyn Fn() -> Option<ProcessFamily> + Send + Sync> {
+        match &self.process.process {
+            CommandProcess::Local(process) => {
+                let family = ProcessFamily::unmarked(process.pid());
+                Box::new(move || Some(family.clone()))
+            }
+            CommandProcess::InContainer(session) => {
+                let session = session.clone();
+                Box::new(move || session.group().map(ProcessFamily::unmarked))
+            }
+        }
+    }
+
+    /// Runs the command without input, until its whole process group has ended. Returns its exit and the end of its
+    /// standard error.
+    pub(crate) async fn wait(self) -> (ExitInfo, Vec<u8>) {
         let Self { mut process, mut input, mut output, errors, .. } = self;
         let _is_closed = input.shutdown().await;
         drop(input);
@@ -260,15 +292,10 @@ impl RunningCommand {
         };
         let run = async {
             let _done = done.drop_guard_ref();
-            let cause = tokio::select! {
-                exit = process.ended() => return Ok(exit),
-                cause = abort => cause,
-            };
-            end_process(process, false).await;
-            Err(cause)
+            process.group_ended().await
         };
         let (exit, ()) = tokio::join!(run, read);
-        exit.map(|exit| (exit, tail))
+        (exit, tail)
     }
 
     /// Ends the command, because its client did not get it.

@@ -218,13 +218,13 @@ fn a_full_volume_stops_its_program_until_it_gets_more_room() {
 fn a_dump_beyond_a_measured_size_fails_the_backup_and_not_the_service() {
     require!("basics");
     let keys = |size: &str| {
-        let dump = "for i in $$(seq 30); do head -c 1M /dev/zero; done >$VOLUME_DATA/dump; [ -f $MARKS/quick ] || sleep 600";
+        let dump = "exec 3>$VOLUME_DATA/partial; head -c 2M /dev/zero >&3; fallocate -l 30M $VOLUME_DATA/dump; [ -f $MARKS/quick ] || sleep 600; :";
         format!("size = '{size}'\n[service.web.backup]\nbefore = ['sh', '-c', '{dump}']")
     };
     let mut ledger = Ledger::start(&["cdg"], &keys("20MiB"));
     let pid = ledger.platform.instances("ledger")[0]["pid"].as_u64().unwrap();
     let failure = ledger.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
-    assert!(failure.contains("its `size` of 20"), "{failure}");
+    assert!(failure.contains("its `size` of 20") && failure.contains("emptied: partial"), "{failure}");
     assert_eq!(ledger.platform.instances("ledger")[0]["pid"], pid);
     let _starts_beside_the_dump = ledger.run(&["restart", "ledger"]).expect_code(0);
 
@@ -232,4 +232,19 @@ fn a_dump_beyond_a_measured_size_fails_the_backup_and_not_the_service() {
     ledger.mark("quick", true);
     let _grows = ledger.deploy("cdg", &keys("50MiB")).expect_code(0);
     let _fits = ledger.run(&["backups", "create", "ledger/web"]).expect_code(0);
+}
+
+#[test]
+fn a_backup_needs_the_whole_dump() {
+    require!("basics");
+    let dump = r#"trap "exit 0" TERM; (touch $MARKS/dumping; sleep 600) &"#;
+    let ledger = Ledger::start(&["cdg"], &format!("[service.web.backup]\nbefore = ['sh', '-c', '{dump}']"));
+    let atoll = ledger.platform.atoll();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| atoll.run(&["backups", "create", "ledger/web"]));
+        wait_until("the dump runs", PATIENCE, || ledger.marks.join("dumping").exists());
+        let _restart = atoll.run(&["restart", "ledger"]).expect_code(0);
+        let failure = backup.join().unwrap().expect_code(1).stderr;
+        assert!(failure.contains("has ended meanwhile"), "{failure}");
+    });
 }
