@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// After SIGTERM, a command is killed once it has taken this much time or space.
 const GRACE: Duration = Duration::from_secs(5);
 const GRACE_BYTES: u64 = 32 << 20;
+/// In a volume beyond its limit, a command starts only with this much room until the program would be killed.
+const RETRY_ROOM_BYTES: u64 = 192 << 20;
 /// The time for a write in progress, after SIGSTOP.
 const PAUSE_DELAY: Duration = Duration::from_millis(200);
 
@@ -35,20 +37,33 @@ pub(crate) async fn run(
 ) -> Result<(), String> {
     let image = volumes.image_of(set);
     let image_bytes = blocking(|| image.size_bytes());
-    let limits = instance.volume_limits.into_iter().map(|limit| SizeLimit { includes_dump: true, ..limit });
-    let limits = size::unenforced(limits.collect(), image_bytes);
-    size::room(&limits)
-        .await
-        .map_err(|full| format!("it was not started, because {full}; or delete an earlier dump"))?;
+    let kill_limits = size::unenforced(instance.volume_limits, image_bytes);
+    let limits =
+        Vec::from_iter(kill_limits.iter().map(|limit| SizeLimit { includes_dump: true, ..limit.clone() }));
+    let excess = size::room(&limits).await.err();
+    if let Some(full) = &excess
+        && size::room(&kill_limits).await.unwrap_or(0) < RETRY_ROOM_BYTES
+    {
+        return Err(format!("it was not started, because {full}; or delete an earlier dump"));
+    }
     blocking(|| volumes.allow_dumps(set, &limits)).map_err(|error| error.to_string())?;
 
     let words = words.iter().map(|word| expand(word, &instance.surroundings.environment));
     let words = words.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     let name = words.first().cloned().unwrap_or_default();
-    let floor = blocking(|| DiskSpace::of(&image.folder)).map_or(0, floor_bytes);
+    let space = blocking(|| DiskSpace::of(&image.folder)).map_err(|cause| cause.to_string())?;
+    let floor = floor_bytes(space);
+    let exceeded = async {
+        // The command may begin by removing the remains of its last run.
+        if excess.is_some() {
+            let _has_grown =
+                timeout(GRACE, free_below(&image.folder, space.free_bytes.saturating_sub(GRACE_BYTES))).await;
+        }
+        size::exceeded(&limits).await
+    };
     let abort = async {
         tokio::select! {
-            full = size::exceeded(&limits) => format!("it was stopped, because {full}"),
+            full = exceeded => format!("it was stopped, because {full}"),
             free = free_below(&image.folder, floor) => match (format_size(free), image_bytes.map(format_size)) {
                 (free, Some(size)) => format!(
                     "it was stopped, because the volumes had only {free} of {size} left. Raise their `size` in atoll.toml, and deploy"
@@ -80,7 +95,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Waits for the command. After an abort, it gives back the room of its unfinished files.
+/// Waits for the command. After an abort, the error names its unfinished files.
 async fn supervise(
     command: RunningCommand,
     folder: &Path,
@@ -118,10 +133,8 @@ async fn supervise(
     if !has_ended {
         let _is_stuck = timeout(GRACE, exit).await;
     }
-    Err(match blocking(|| dumps.truncate()).as_slice() {
-        [] => cause,
-        names => format!("{cause}. Its unfinished output was emptied: {}", names.join(", ")),
-    })
+    let advice = "Check what the command has left in the volume: the service may run out of room".to_owned();
+    Err([vec![cause], blocking(|| dumps.clean_up()), vec![advice]].concat().join(". "))
 }
 
 /// The free space at which the command is stopped: ahead of evictions, yet a small dump works on a disk that is low.

@@ -224,7 +224,7 @@ fn a_dump_beyond_a_measured_size_fails_the_backup_and_not_the_service() {
     let mut ledger = Ledger::start(&["cdg"], &keys("20MiB"));
     let pid = ledger.platform.instances("ledger")[0]["pid"].as_u64().unwrap();
     let failure = ledger.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
-    assert!(failure.contains("its `size` of 20") && failure.contains("emptied: partial"), "{failure}");
+    assert!(failure.contains("its `size` of 20") && failure.contains("unfinished `partial`"), "{failure}");
     assert_eq!(ledger.platform.instances("ledger")[0]["pid"], pid);
     let _starts_beside_the_dump = ledger.run(&["restart", "ledger"]).expect_code(0);
 
