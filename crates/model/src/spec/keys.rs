@@ -57,7 +57,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         example: r#"stop_signal = "SIGQUIT""#,
         default: "the image's `STOPSIGNAL`, or SIGTERM",
         text: "The signal that asks it to stop: SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or \
-            SIGKILL. A program in a microVM can only have SIGTERM",
+            SIGKILL",
         restarts: fields!(stop_signal, container.stop_signal),
         needs: &[Requirement {
             feature: Feature("program-stop-signal"),
