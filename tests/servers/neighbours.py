@@ -135,6 +135,13 @@ def disk():
     assert "globex/hog/web takes" in run("laptop", "atoll doctor").stdout
 
 
+def preallocation():
+    inside("hog", "echo kept >$VOLUME_DATA/marker; fallocate -n -l 900G $VOLUME_DATA/marker")
+    wait_until("the host takes the space back", TIMEOUT, lambda: "allocated and not written" in atoll("logs hog", "globex"))
+    assert free_mebibytes() > 1500
+    wait_until("the app has its data", TIMEOUT, lambda: inside("hog", "cat $VOLUME_DATA/marker").strip() == "kept")
+
+
 def deploy_and_back_up(size):
     deploy("acme", "shop", PROGRAM + volume(size) + f'env.TIME = "{time.time()}"')
     atoll("backups create shop/web", "acme")
@@ -156,6 +163,8 @@ def drill():
     atoll("restart hog", "globex")
     inside("hog", "rm $VOLUME_DATA/log")
     server("rm /filler")
+    with neighbour.writes_during("preallocation"):
+        preallocation()
     with neighbour.writes_during("connections"):
         # From another address, because each client has a share too.
         assert "edge-full" in curl("hog", "/hang/[1-100]", "-m 20 -Z --parallel-immediate --parallel-max 100", "laptop")

@@ -119,10 +119,10 @@ mod tests {
     fn blocks_count_and_links_are_not_followed() {
         let folder = tempfile::tempdir().unwrap();
         let top = folder.path();
-        std::fs::create_dir(top.join("a")).unwrap();
-        std::fs::write(top.join("a/data"), vec![1; 1 << 20]).unwrap();
-        std::fs::hard_link(top.join("a/data"), top.join("same")).unwrap();
-        std::fs::File::create(top.join("sparse")).unwrap().set_len(1 << 30).unwrap();
+        fs::create_dir(top.join("a")).unwrap();
+        fs::write(top.join("a/data"), vec![1; 1 << 20]).unwrap();
+        fs::hard_link(top.join("a/data"), top.join("same")).unwrap();
+        fs::File::create(top.join("sparse")).unwrap().set_len(1 << 30).unwrap();
         std::os::unix::fs::symlink("/usr", top.join("link")).unwrap();
         let bytes = complete_usage(top).unwrap();
         assert!((1 << 20..(1 << 20) + (64 << 10)).contains(&bytes), "{bytes}");

@@ -128,6 +128,12 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
             .any(|event| event["kind"] == "oom-kill")
     });
 
+    // The program that still serves outlives a process of its own.
+    assert_eq!(web("dd if=/dev/zero of=/dev/null bs=100M count=1; echo $?"), "137");
+    wait_until("its status warns", Duration::from_secs(30), || {
+        platform.instances("apart").iter().any(|instance| instance.to_string().contains("lack of memory"))
+    });
+
     // A program that waits for its data has not started, and is no less separated.
     let processes = platform.instance_processes("apart");
     let held = platform.hold_down("cdg1-host", Signal::KILL);

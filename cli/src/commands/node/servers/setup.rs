@@ -200,7 +200,7 @@ async fn check_settings(
 
 async fn advise(summary: &mut Summary, config: &NodeConfig, args: &SetupArgs, public: IpAddr) {
     summary.check_dns(config, args.zone()).await;
-    summary.check_public_name(&config);
+    summary.check_public_name(config);
     summary.check_build();
     summary.check_ufw();
     summary.api = Some(format!("https://{}", SocketAddr::new(public, config.control.api_listen.port())));
