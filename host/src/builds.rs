@@ -8,7 +8,7 @@ mod upload;
 use crate::builder::{BuilderOutcome, LIST_FILE, OUTCOME_FILE, WORK_FOLDER};
 use crate::config::{BuildsConfig, Config};
 use crate::disk::DiskSpace;
-use crate::disk::usage::disk_usage;
+use crate::folder_usage::disk_usage;
 use atoll_bundle::{LIST_BYTES_MAX, List, ListError, open_below};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;

@@ -234,7 +234,7 @@ impl Target {
             Err(NotOurs::Nobody(port)) => {
                 if seen.elsewhere_due <= Instant::now() {
                     seen.elsewhere = procfs::addresses_of(self.family.members());
-                    seen.elsewhere.retain(|address| address.port() != crate::sandbox::AGENT_PORT);
+                    seen.elsewhere.retain(|address| address.port() != crate::ports::AGENT_PORT);
                     // The program may have opened its port just now.
                     if seen.elsewhere.iter().any(|at| procfs::is_own(*at, self.port)) {
                         seen.elsewhere.clear();

@@ -6,7 +6,6 @@ pub(crate) mod eviction;
 pub(crate) mod image;
 pub(crate) mod monitor;
 pub(crate) mod preallocation;
-pub(crate) mod usage;
 
 use crate::capacity::disk_reserve_bytes;
 use std::io;

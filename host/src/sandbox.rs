@@ -8,12 +8,10 @@
 mod enter;
 mod ownership;
 mod syscalls;
-mod vm;
+pub(crate) mod vm;
 
 pub use enter::enter;
 pub(crate) use ownership::{give, is_shared};
-pub use vm::agent::run as run_vm_agent;
-pub(crate) use vm::transport::AGENT_PORT;
 
 use crate::cgroups::Cgroups;
 use crate::config::{Config, SandboxMode, VmConfig};

@@ -1,6 +1,6 @@
 //! The caches of builds: a folder for each app, below `builds/` in the data folder.
 
-use crate::disk::usage::disk_usage;
+use crate::folder_usage::disk_usage;
 use atoll_bundle::remove_tree;
 use atoll_model::build::BuildOrder;
 use atoll_process::files::{private_dir, write_atomic};

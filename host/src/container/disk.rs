@@ -4,7 +4,7 @@
 //! ephemeral storage.
 
 use super::engine::Engine;
-use crate::disk::usage::complete_usage;
+use crate::folder_usage::complete_usage;
 use http::Method;
 use serde_json::Value;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! The files of an instance that don't outlive its program: its working directory and its `/tmp`. All functions block.
 
 use super::image::{DiskImage, Provisioning};
-use super::usage::{changed_since, disk_usage};
+use crate::folder_usage::{changed_since, disk_usage};
 use crate::state::InstanceRecord;
 use atoll_bundle::remove_tree;
 use atoll_process::files::private_dir;

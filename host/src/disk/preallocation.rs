@@ -1,7 +1,7 @@
 //! Takes back space that files have allocated and never written: with `fallocate`, a program fills a disk faster than
 //! any eviction. The files keep their length and their content.
 
-use super::usage::walk;
+use crate::folder_usage::walk;
 use rustix::fs::{CWD, FallocateFlags, Mode, OFlags, ResolveFlags, SeekFrom, fallocate, openat2, seek};
 use rustix::io::Errno;
 use std::fs::File;

@@ -3,8 +3,8 @@
 use crate::disk::ephemeral::EphemeralStorage;
 use crate::disk::eviction::{EphemeralGrowth, VolumeGrowth};
 use crate::disk::monitor::VolumeUsage;
-use crate::disk::usage::{deleted_files, disk_usage, readable_usage};
 use crate::disk::{DiskPressure, DiskSpace};
+use crate::folder_usage::{deleted_files, disk_usage, readable_usage};
 use crate::instance::HostContext;
 use crate::state::InstanceRecord;
 use atoll_model::size::format_size;

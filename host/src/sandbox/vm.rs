@@ -3,12 +3,11 @@
 //! The machine sees the files that the sandbox shows, and its port is forwarded. `infra/vm` makes its kernel and its first
 //! process.
 
-pub(super) mod agent;
 pub(super) mod exec;
 mod initrd;
-pub(super) mod transport;
+pub(crate) mod transport;
 
-use agent::AgentConfig;
+use crate::ports::AGENT_PORT;
 use atoll_model::Resources;
 use atoll_process::files::private_dir;
 use serde::{Deserialize, Serialize};
@@ -24,7 +23,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-use transport::{AGENT_PORT, AgentEndpoint};
+use transport::{AgentConfig, AgentEndpoint};
 
 pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// The host's loopback, as the machine reaches it.
@@ -55,7 +54,7 @@ pub(crate) struct Machine {
     pub is_udp: bool,
     pub stop_signal: i32,
     pub volumes: Vec<PathBuf>,
-    /// This program, which runs the [agent].
+    /// This program, which runs the [agent](crate::vm_agent).
     pub agent_program: PathBuf,
 }
 
@@ -94,11 +93,11 @@ pub(super) fn run(
 }
 
 /// The exit status that a shell would report.
-fn exit_code(status: i32, signal: i32) -> u8 {
+pub(crate) fn exit_code(status: i32, signal: i32) -> u8 {
     u8::try_from(if signal > 0 { 128 + signal } else { status }).unwrap_or(NO_STATUS)
 }
 
-fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(crate) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(work);
     // A read of standard input may never end.
@@ -236,7 +235,7 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
 }
 
 /// Replaces the addresses of the services that the program calls: the host's loopback is not its own.
-fn from_inside(text: &str, calls: &[u16]) -> String {
+pub(crate) fn from_inside(text: &str, calls: &[u16]) -> String {
     let mut text = text.to_owned();
     for port in calls {
         let (outside, inside) = (format!("{LOOPBACK}:{port}"), format!("{HOST}:{port}"));

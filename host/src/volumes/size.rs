@@ -5,7 +5,7 @@
 
 use super::{Identity, VolumeError, Volumes};
 use crate::disk::image::slack_bytes;
-use crate::disk::usage::{disk_usage, image_usage};
+use crate::folder_usage::{disk_usage, image_usage};
 use atoll_model::size::format_size;
 use atoll_model::{ObjectId, VolumeName};
 use std::fmt;

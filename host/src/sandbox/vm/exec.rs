@@ -2,7 +2,8 @@
 //! command when this process ends.
 
 use super::exit_code;
-use super::transport::{self, AGENT_PORT, AgentEndpoint, ExecRequest, REQUEST_BYTES_MAX};
+use super::transport::{self, AgentEndpoint, ExecRequest, REQUEST_BYTES_MAX};
+use crate::ports::AGENT_PORT;
 use atoll_process::deferred_env::next_environment;
 use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, LinkReceiver, LinkSender, WindowSize};
 use bytes::Bytes;

@@ -8,15 +8,14 @@ use atoll_wire::Message;
 use atoll_wire::node::StreamPiece;
 use futures_util::{SinkExt, StreamExt};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::codec::LengthDelimitedCodec;
 
-/// The agent's port on both sides, above the ephemeral ones.
-pub(crate) const AGENT_PORT: u16 = 61_022;
 /// Maximum size of a request, which must fit the link's window.
 pub(super) const REQUEST_BYTES_MAX: usize = WINDOW / 2;
 
@@ -39,16 +38,28 @@ impl AgentEndpoint {
     }
 }
 
+/// The agent's configuration, which has secrets.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AgentConfig {
+    pub token: u128,
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub folder: PathBuf,
+    pub stop_signal: i32,
+    /// The host's loopback ports that the program calls.
+    pub calls: Vec<u16>,
+}
+
 /// A command for the agent. It gets the program's environment and folder.
 #[derive(Serialize, Deserialize)]
-pub(super) struct ExecRequest {
+pub(crate) struct ExecRequest {
     pub token: u128,
     pub command: Vec<String>,
     /// The value of `TERM`, and the size.
     pub terminal: Option<(String, WindowSize)>,
 }
 
-pub(super) fn link(connection: TcpStream) -> (LinkSender, LinkReceiver) {
+pub(crate) fn link(connection: TcpStream) -> (LinkSender, LinkReceiver) {
     let _is_slower = connection.set_nodelay(true).is_err();
     let (reader, writer) = connection.into_split();
     let mut codec = LengthDelimitedCodec::builder();

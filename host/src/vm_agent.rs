@@ -1,19 +1,18 @@
 //! Runs inside a microVM, as the service's user: starts the program, and the commands of `exec`, checks and backups. So
 //! only the guest's kernel writes the volumes, and none of the service's code runs on the host's.
 
-use super::transport::{self, AGENT_PORT, ExecRequest};
-use super::{exit_code, from_inside};
+use crate::ports::AGENT_PORT;
 use crate::process::Process;
 use crate::program::start_fault;
+use crate::sandbox::vm::transport::{self, AgentConfig, ExecRequest};
+use crate::sandbox::vm::{block_on, exit_code, from_inside};
 use crate::streams::{ExecContext, Isolation, command};
 use atoll_streams::{Channel, CommandExit, Frame};
 use atoll_wire::node::{RunCommand, Terminal};
 use rustix::process::Signal;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,18 +29,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// The status of a command that can't be started, as in a shell.
 const NOT_STARTED: i32 = 127;
 
-/// The agent's configuration, which has secrets.
-#[derive(Serialize, Deserialize)]
-pub(super) struct AgentConfig {
-    pub token: u128,
-    pub command: Vec<String>,
-    pub environment: BTreeMap<String, String>,
-    pub folder: PathBuf,
-    pub stop_signal: i32,
-    /// The host's loopback ports that the program calls.
-    pub calls: Vec<u16>,
-}
-
 /// Reads and removes the configuration, and runs until the program has ended. Returns its exit status.
 ///
 /// # Errors
@@ -49,7 +36,7 @@ pub(super) struct AgentConfig {
 pub fn run(file: &Path) -> io::Result<u8> {
     let config: AgentConfig = serde_json::from_slice(&std::fs::read(file)?)?;
     std::fs::remove_file(file)?;
-    super::block_on(supervise(Arc::new(config)))
+    block_on(supervise(Arc::new(config)))
 }
 
 async fn supervise(config: Arc<AgentConfig>) -> io::Result<u8> {

@@ -67,14 +67,14 @@ fn links(metadata: &fs::Metadata) -> u64 {
 
 /// How much of a tree a walk has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Coverage {
+pub(crate) enum Coverage {
     Complete,
     Unreadable,
     TooDeep,
 }
 
 /// Visits each entry below a folder. Symbolic links are not followed.
-pub(super) fn walk(folder: &Path, mut visit: impl FnMut(&fs::DirEntry, &fs::Metadata)) -> Coverage {
+pub(crate) fn walk(folder: &Path, mut visit: impl FnMut(&fs::DirEntry, &fs::Metadata)) -> Coverage {
     let (mut folders, mut coverage) = (vec![folder.to_owned()], Coverage::Complete);
     while let Some(folder) = folders.pop() {
         let entries = fs::read_dir(&folder);
