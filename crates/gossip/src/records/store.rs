@@ -170,7 +170,10 @@ impl Store {
         let (id, more) = (delta.log.clone(), delta.more);
         let mut parts = match self.admit(&delta, from, now_ms) {
             Ok(parts) => parts,
-            Err(applied) => return *applied,
+            Err(applied) => {
+                self.transfers.get_mut(&id).into_iter().for_each(|transfer| transfer.abandon(from, &delta));
+                return *applied;
+            }
         };
         let anew = Parts::new(&delta, true);
         // A late copy of an earlier answer does not end the transfer.

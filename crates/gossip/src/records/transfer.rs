@@ -95,6 +95,14 @@ impl Transfer {
         self.parts.take_if(|parts| self.from == *peer && parts.is_continued_by(delta))
     }
 
+    /// Drops the parts if this refused delta is the one that they wait for. Otherwise the peer would be asked for it again
+    /// and again.
+    pub(super) fn abandon(&mut self, peer: &NodeName, refused: &Delta) {
+        self.parts.take_if(|parts| {
+            self.from == *peer && (parts.epoch, parts.upto()) == (refused.epoch, refused.after)
+        });
+    }
+
     /// Keeps the parts until the next one arrives.
     pub(super) fn suspend(&mut self, parts: Parts, now_ms: u64) {
         let earned_ms = (parts.bytes.saturating_sub(self.bytes_most) / BYTES_PER_MS) as u64;

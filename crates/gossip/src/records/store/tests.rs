@@ -359,7 +359,10 @@ proptest! {
     /// Nodes 0 and 1 own a log each. Whatever is lost, repeated, cut or late: at the end all hold what
     /// the owners wrote last, and nothing else.
     #[test]
-    fn any_order_loss_and_repetition_ends_in_the_model(steps in proptest::collection::vec(step(), 0..120)) {
+    fn any_order_loss_and_repetition_ends_in_the_model(
+        steps in proptest::collection::vec(step(), 0..120),
+        last_budget in prop_oneof![Just(1usize), Just(700)],
+    ) {
         let ids = [log_id("fra1-a"), log_id("control")];
         let mut stores: Vec<Store> = (0..4).map(|_| store()).collect();
         let mut model: Vec<BTreeMap<String, u64>> = vec![BTreeMap::new(); 2];
@@ -425,7 +428,8 @@ proptest! {
             for to in 0..4 {
                 for from in (0..4).filter(|from| *from != to) {
                     let mut target = std::mem::take(&mut stores[to]);
-                    while pull_from((&stores[from], &peer(from)), &mut target, 700, round * 1_000_000) {}
+                    let is_last = |_| !pull_from((&stores[from], &peer(from)), &mut target, last_budget, round * 1_000_000);
+                    prop_assert!((0..100).any(is_last), "the exchange from {from} to {to} makes no progress");
                     stores[to] = target;
                 }
             }
@@ -454,6 +458,15 @@ fn half_known() -> (Store, Store, Vec<VerifiedRecord>) {
     };
     let records = (1..=10).map(write).collect();
     (owner, node, records)
+}
+
+#[test]
+fn a_transfer_ends_when_a_new_epoch_overtakes_it() {
+    let (id, (owner, mut node, _)) = (log_id("control"), half_known());
+    assert!(pull(&owner, &mut node, 1, 0));
+    node.write(&id, 2, vec![verified(&id, 2, 1, "start", Some(0))], 0);
+    assert_eq!([(); 2].map(|()| pull(&owner, &mut node, 1, 0)), [true, false]);
+    assert!(!node.has_parts_of(&id));
 }
 
 #[test]
