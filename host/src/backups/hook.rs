@@ -5,13 +5,13 @@ use crate::check::CheckError;
 use crate::disk::DiskSpace;
 use crate::expand::expand;
 use crate::process::ExitInfo;
+use crate::procfs::is_alive;
 use crate::streams::command::RunningCommand;
 use crate::streams::{ExecTarget, Streams};
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_model::ObjectId;
 use atoll_model::size::format_size;
-use atoll_process::Stat;
 use atoll_process::files::blocking;
 use rustix::process::Signal;
 use std::path::Path;
@@ -77,16 +77,17 @@ pub(crate) async fn run(
     };
     let result = supervise(streams.spawn(instance.surroundings, words).await?, &image.folder, abort).await?;
     // The end of a program signals the commands beside it, and a shell with a trap then exits with 0.
-    let program = instance
-        .program
-        .and_then(|saved| Stat::of(saved.pid).filter(|stat| stat.start_time == saved.start_time));
-    if program.is_none_or(|stat| stat.ended) {
+    if !instance.program.is_some_and(|saved| is_alive(saved.pid, saved.start_time)) {
         return Err("the service's program has ended meanwhile, as in a deploy or a restart".to_owned());
     }
     match result {
         // A restore would refuse a backup that does not fit.
         (ExitInfo { status: 0, .. }, _) => {
             size::room(&limits).await.map(drop).map_err(|full| format!("with its output, {full}"))
+        }
+        // A container engine reports SIGKILL as a shell does.
+        (ExitInfo { status: 137, .. } | ExitInfo { signal: 9, .. }, _) => {
+            Err(format!("`{name}` was killed, as in a restart or for lack of memory: see `atoll logs`"))
         }
         (ExitInfo { status, signal: 0 }, errors) => {
             Err(CheckError::failed(&name, &format!("exit status: {status}"), &errors).to_string())

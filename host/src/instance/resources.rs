@@ -7,6 +7,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Lower than the level at which a backup's dump is stopped, so that its remains cause a warning too.
+const FULL_PERCENT: u64 = 85;
 
 /// The shortages of the running program.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,8 +19,12 @@ pub(super) struct Shortages {
 
 impl Shortages {
     pub(super) fn warnings(self) -> impl Iterator<Item = String> {
-        let volumes = "its volumes are over 95 % full: delete files, or raise their `size` and deploy";
-        self.has_full_volumes.then(|| volumes.to_owned()).into_iter().chain(self.oom_warning())
+        let volumes = || {
+            format!(
+                "its volumes are over {FULL_PERCENT} % full: delete files, or raise their `size` and deploy"
+            )
+        };
+        self.has_full_volumes.then(volumes).into_iter().chain(self.oom_warning())
     }
 
     fn oom_warning(self) -> Option<String> {
@@ -44,7 +50,8 @@ impl Instance {
         let (space, oom_kills) = measurement.await.unwrap_or_default();
         let repeats = space.is_some() || (has_cgroup && self.program.process.is_some());
         self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
-        let has_full_volumes = space.is_some_and(|space| space.free_bytes < space.total_bytes / 20);
+        let has_full_volumes =
+            space.is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT));
         let shortages = Shortages { has_full_volumes, oom_kills };
         let previous = std::mem::replace(&mut self.inputs.shortages, shortages);
         if let Some(warning) = shortages.oom_warning().filter(|_| oom_kills > previous.oom_kills) {

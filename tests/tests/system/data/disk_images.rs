@@ -73,7 +73,7 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
     let _grows = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
     fill(&ledger, HOSTS[0], 40);
     wait_until("the instance warns", TIMEOUT, || {
-        ledger.platform.instances("ledger")[0].to_string().contains("95 % full")
+        ledger.platform.instances("ledger")[0].to_string().contains("85 % full")
     });
     ledger.write();
 
