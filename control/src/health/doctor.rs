@@ -9,6 +9,7 @@ use crate::apps::drains::drained_nodes;
 use crate::config::Config;
 use crate::domains::domain_dns::DomainDns;
 use crate::domains::public_name;
+use crate::scheduler::Load;
 use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
@@ -58,12 +59,14 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
     let contacts =
         join_all(standings.iter().map(|(node, _)| ask(sources, &node.name, world.is_member(&node.name))))
             .await;
+    let load = sources.store.read(|store| Load::read(store, |_| true));
     let nodes = standings.into_iter().zip(contacts).map(|((node, standing), contact)| Node {
         name: node.name.to_string(),
         region: node.region.to_string(),
         roles: node.roles,
         is_drained: drained.contains_key(&node.name),
         instances: apps.on_hosts.get(&node.name).copied().unwrap_or(0),
+        reserved_memory_bytes: load.reserved(&node.name).memory_bytes,
         facts: world.nodes.get(&node.name).map(|seen| seen.facts.clone()).unwrap_or_default(),
         certificate_problems: match standing {
             CertificateStatus::Answered { answer, .. } => answer.problems,

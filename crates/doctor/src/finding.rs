@@ -68,6 +68,7 @@ checks! {
     Records "records" true "nodes apply all records",
     HeldRemovals "held-removals" true "no removal waits for confirmation",
     Room "room" true "regions have room for instances",
+    Overcommit "overcommit" false "hosts have the memory that instances have reserved",
     Isolation "isolation" false "instances get networks of their own",
     Containers "containers" true "hosts with a container engine can use it",
     ImageBuilds "image-builds" false "hosts with a builder have built a test image",

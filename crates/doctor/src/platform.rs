@@ -53,6 +53,8 @@ pub struct Node {
     pub is_drained: bool,
     /// Instances that are placed on it.
     pub instances: u64,
+    /// The sum of their `resources.memory`.
+    pub reserved_memory_bytes: u64,
     /// What it last said by gossip.
     pub facts: NodeFacts,
     /// From the last check of its mesh certificates.

@@ -5,6 +5,7 @@ use crate::finding::grade;
 use crate::words::listed;
 use crate::{Check, Finding, Severity, machine, roles};
 use atoll_model::Role;
+use atoll_model::size::format_size;
 use std::collections::BTreeMap;
 
 const ADVICE: &str =
@@ -16,7 +17,18 @@ pub(super) fn examine(nodes: &[Node]) -> impl Iterator<Item = Finding> {
     for host in nodes.iter().filter(|node| node.roles.has(Role::Host) && !node.is_drained) {
         regions.entry(&host.region).or_default().push(host);
     }
-    regions.into_iter().map(|(name, hosts)| region(name, &hosts))
+    regions.into_iter().map(|(name, hosts)| region(name, &hosts)).chain(nodes.iter().filter_map(overcommit))
+}
+
+fn overcommit(host: &Node) -> Option<Finding> {
+    let allocatable = host.facts.host_capacity?.memory_bytes;
+    (host.is_alive() && host.reserved_memory_bytes > allocatable).then(|| {
+        let [reserved, allocatable] = [host.reserved_memory_bytes, allocatable].map(format_size);
+        let summary = format!(
+            "its instances have reserved {reserved} of memory, and it offers {allocatable}: one may be killed below its limit"
+        );
+        Check::Overcommit.warning(&host.name, &summary, "add a host and run `atoll rebalance`, or lower `resources.memory`")
+    })
 }
 
 fn region(name: &str, hosts: &[&Node]) -> Finding {

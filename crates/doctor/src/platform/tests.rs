@@ -1,6 +1,6 @@
 use super::*;
 use crate::Severity;
-use atoll_wire::record::{ApplyError, Dispute, IdentityConflict};
+use atoll_wire::record::{ApplyError, Dispute, HostCapacity, IdentityConflict};
 
 const CONTROL: usize = 0;
 const EDGE: usize = 1;
@@ -22,6 +22,7 @@ fn healthy() -> Platform {
         roles: Roles::NONE.with(role),
         is_drained: false,
         instances: 0,
+        reserved_memory_bytes: 0,
         facts: NodeFacts { certificate_not_after_ms: 3 * DAY_MS, ..NodeFacts::default() },
         certificate_problems: Vec::new(),
         contact: answered(0, &[]),
@@ -197,4 +198,17 @@ fn a_region_in_use_needs_a_gateway_that_runs() {
         platform.nodes[GATEWAY].facts.roles = vec!["host".to_owned()];
     });
     assert_eq!([stopped, unconfigured], ["error tunnel region fra"; 2]);
+}
+
+#[test]
+fn an_overcommitted_host_is_a_warning() {
+    let with_reserved = |bytes| {
+        after(|platform| {
+            let host = &mut platform.nodes[HOST];
+            host.facts.host_capacity =
+                Some(HostCapacity { memory_bytes: 1 << 30, ..HostCapacity::default() });
+            host.reserved_memory_bytes = bytes;
+        })
+    };
+    assert_eq!([1 << 30, 2 << 30].map(with_reserved), ["", "warning overcommit host"]);
 }
