@@ -110,6 +110,9 @@ pub(crate) struct QuotaArgs {
     /// The `resources.cpu` of services that are deployed without one, such as 0.5
     #[arg(long, value_name = "CPUS")]
     pub default_cpu: Option<String>,
+    /// The `resources.disk` of services that are deployed without one
+    #[arg(long, value_name = "SIZE")]
+    pub default_disk: Option<String>,
     /// The `size` of new volumes that are deployed without one
     #[arg(long, value_name = "SIZE")]
     pub default_volume_size: Option<String>,

@@ -14,7 +14,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 /// Each quota's flag, and its name in the API.
-const QUOTAS: [(&str, &str); 13] = [
+const QUOTAS: [(&str, &str); 14] = [
     ("apps", "apps"),
     ("instances", "instances"),
     ("domains", "domains"),
@@ -27,6 +27,7 @@ const QUOTAS: [(&str, &str); 13] = [
     ("backups", "backup_bytes"),
     ("default-memory", "default_memory_bytes"),
     ("default-cpu", "default_cpu_millis"),
+    ("default-disk", "default_disk_bytes"),
     ("default-volume-size", "default_volume_bytes"),
 ];
 
@@ -44,6 +45,7 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         args.backups,
         args.default_memory,
         args.default_cpu,
+        args.default_disk,
         args.default_volume_size,
     ]);
     let changes =
@@ -100,9 +102,13 @@ fn table(view: &Value, quotas: &[(&str, &str)]) {
 fn read(flag: &str, text: &str) -> Outcome<Value> {
     let value = match flag {
         _ if text == "none" => Ok(Value::Null),
-        "bundles" | "memory" | "volumes" | "backups" | "default-memory" | "default-volume-size" => {
-            parse_size(text).map(Value::from)
-        }
+        "bundles"
+        | "memory"
+        | "volumes"
+        | "backups"
+        | "default-memory"
+        | "default-disk"
+        | "default-volume-size" => parse_size(text).map(Value::from),
         "cpu" | "default-cpu" => text
             .parse::<f64>()
             .ok()

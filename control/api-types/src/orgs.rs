@@ -90,6 +90,9 @@ pub struct Quotas {
     /// The same for `resources.cpu`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_cpu_millis: Option<u32>,
+    /// The same for `resources.disk`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_disk_bytes: Option<u64>,
     /// The sum of the volumes' `size` over those instances, and over the volumes that no instance has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_bytes: Option<u64>,

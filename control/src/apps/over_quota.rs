@@ -42,7 +42,7 @@ pub(crate) enum OverQuota {
 /// An amount, as the flag of its quota takes it.
 pub(super) fn amount(what: &str, value: u64) -> String {
     match what {
-        "memory" => mebibytes(value),
+        "memory" | "disk" => mebibytes(value),
         "cpu" => (value as f64 / 1e3).to_string(),
         _ => value.to_string(),
     }

@@ -129,22 +129,26 @@ pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQ
 /// Gives the organization's default `resources` to the services that have none. Returns a warning for each.
 pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (name, ServiceSpec { resources, .. }) in specs.iter_mut().filter(|(_, spec)| most_programs(spec) > 0)
-    {
-        let memory = quotas.default_memory_bytes.filter(|_| resources.memory_bytes.is_none());
-        let cpu = quotas.default_cpu_millis.filter(|_| resources.cpu_millis.is_none());
-        (resources.memory_bytes, resources.cpu_millis) =
-            (resources.memory_bytes.or(memory), resources.cpu_millis.or(cpu));
-        warnings.extend([("memory", memory), ("cpu", cpu.map(u64::from))].into_iter().filter_map(
-            |(what, value)| {
-                Some(format!(
-                    "`{name}` gets the organization's default `resources.{what}` of {}",
-                    amount(what, value?)
-                ))
-            },
-        ));
+    for (name, spec) in specs.iter_mut().filter(|(_, spec)| most_programs(spec) > 0) {
+        let has_disk = spec.image.is_none() || spec.container.is_writable();
+        let applied = [
+            ("memory", fill(&mut spec.resources.memory_bytes, quotas.default_memory_bytes)),
+            ("cpu", fill(&mut spec.resources.cpu_millis, quotas.default_cpu_millis).map(u64::from)),
+            ("disk", fill(&mut spec.container.disk_bytes, quotas.default_disk_bytes.filter(|_| has_disk))),
+        ];
+        warnings.extend(applied.into_iter().filter_map(|(key, value)| {
+            Some(format!(
+                "`{name}` gets the organization's default `resources.{key}` of {}",
+                amount(key, value?)
+            ))
+        }));
     }
     warnings
+}
+
+/// Returns the default if the field has taken it.
+fn fill<T: Copy>(field: &mut Option<T>, default: Option<T>) -> Option<T> {
+    default.filter(|_| field.is_none()).inspect(|value| *field = Some(*value))
 }
 
 /// Checks that there is room for a custom domain.

@@ -2278,6 +2278,8 @@ export type Quotas = {
   cpu_millis?: number | null;
   /** The same for `resources.cpu`. */
   default_cpu_millis?: number | null;
+  /** The same for `resources.disk`. */
+  default_disk_bytes?: number | null;
   /** The `resources.memory` of services that are deployed without one. */
   default_memory_bytes?: number | null;
   /** The `size` of new volumes that are deployed without one. */

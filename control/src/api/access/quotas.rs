@@ -8,6 +8,7 @@ use crate::apps::quotas::{self, OverQuota};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{App, Domain};
 use atoll_api_types::orgs::{QuotaUsage, QuotaView, Quotas};
+use atoll_model::container::ContainerSpec;
 use atoll_model::{NameError, OrgName, Resources, ServiceSpec, Volume};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
@@ -82,6 +83,9 @@ pub(in crate::api) async fn set(
     };
     if let Some((field, why)) = defaults.faults().pop() {
         return Err(Problem::invalid(format!("default_{field}"), why));
+    }
+    if wanted.default_disk_bytes.is_some_and(|bytes| !ContainerSpec::SIZE_BYTES.contains(&bytes)) {
+        return Err(Problem::invalid("default_disk_bytes", "expected 1 MiB to 64 TiB"));
     }
     if let Some(why) = wanted.default_volume_bytes.and_then(Volume::size_fault) {
         return Err(Problem::invalid("default_volume_bytes", why));

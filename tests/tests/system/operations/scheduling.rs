@@ -45,6 +45,10 @@ fn growth_needs_room_and_quota() {
     assert_refused(&start_job(), "quota of memory");
     quota("--default-memory", "64MiB");
     assert_refused(&run("deploy", "blog", ""), &format!("--memory {}MiB", 5 * (mebibytes + 64)));
+    quota("--memory", "none");
+    quota("--default-disk", "1GiB");
+    let plan = run("plan", "blog", "");
+    assert!(format!("{plan:?}").contains("default `resources.disk` of 1024MiB"), "{plan:?}");
 }
 
 #[test]
