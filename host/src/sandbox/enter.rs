@@ -6,15 +6,15 @@ use super::{PRIVATE, Sandbox, ownership, syscalls};
 use crate::program::{find, start_fault};
 use atoll_process::deferred_env::{next_command, next_environment};
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::{FileType, Mode, OFlags, fstat, open};
+use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, open, openat};
+use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
-use rustix::process::{Gid, Uid};
+use rustix::process::{Gid, Uid, umask};
 use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use std::ffi::{CString, OsStr, OsString};
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -140,14 +140,14 @@ fn closed(path: &Path, cause: &io::Error) -> String {
 fn put_back(all: &[(OwnedFd, PathBuf)]) -> io::Result<()> {
     for (held, path) in all {
         let is_file = !FileType::from_raw_mode(fstat(held)?.st_mode).is_dir();
-        make_reachable(path, is_file)?;
-        put(held, path)?;
+        let place = make_reachable(path, is_file)?;
+        put(held, &path_of(&place))?;
     }
     Ok(())
 }
 
 fn put(what: &OwnedFd, place: &Path) -> io::Result<()> {
-    Ok(mount_bind(format!("/proc/self/fd/{}", what.as_raw_fd()), place)?)
+    Ok(mount_bind(path_of(what), place)?)
 }
 
 /// Mounts an empty folder, which everybody can enter, over another one.
@@ -160,30 +160,72 @@ fn mount_fresh(place: &Path, options: &str) -> io::Result<()> {
     Ok(mount("tmpfs", place, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, options.as_c_str())?)
 }
 
-/// Makes sure that any user can get to a folder or file: hides what only root may enter on the way, and creates what is missing.
-fn make_reachable(path: &Path, is_file: bool) -> io::Result<()> {
-    let mut at = PathBuf::new();
-    for part in path.components() {
+/// Makes sure that any user can get to a folder or file: hides what only root may enter on the way, and creates what is
+/// missing. The program owns its `/tmp`, so this follows no link there, and works on descriptors.
+fn make_reachable(path: &Path, is_file: bool) -> io::Result<OwnedFd> {
+    let (mut at, mut current) =
+        (PathBuf::from("/"), open("/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?);
+    for part in path.components().filter(|part| *part != Component::RootDir) {
+        let is_private = PRIVATE.iter().any(|place| at.starts_with(place));
+        let flags =
+            OFlags::PATH | OFlags::CLOEXEC | if is_private { OFlags::NOFOLLOW } else { OFlags::empty() };
         at.push(part);
-        if part == Component::RootDir {
-            continue;
+        let open_part = || openat(&current, part.as_os_str(), flags, Mode::empty());
+        let next = match open_part() {
+            Err(Errno::NOENT) => {
+                create_at(&current, part.as_os_str(), is_file && at == path).and_then(|()| open_part())
+            }
+            result => result,
+        }?;
+        let mode = fstat(&next)?.st_mode;
+        if FileType::from_raw_mode(mode).is_symlink() {
+            return Err(io::Error::other(format!("{} is a link", at.display())));
         }
-        match fs::metadata(&at) {
-            Ok(data) if data.permissions().mode() & 0o001 == 0 && at != path => cover(&at)?,
-            Ok(_) => {}
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound && is_file && at == path => {
-                fs::File::create(&at)?;
-            }
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
-                match fs::DirBuilder::new().mode(0o755).create(&at) {
-                    Ok(()) => fs::set_permissions(&at, fs::Permissions::from_mode(0o755))?,
-                    // A program and its first check enter at the same time, and share their `/tmp`.
-                    Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {}
-                    Err(cause) => return Err(cause),
-                }
-            }
-            Err(cause) => return Err(cause),
+        current = if mode & 0o001 == 0 && at != path {
+            cover(&path_of(&next))?;
+            open_part()?
+        } else {
+            next
+        };
+    }
+    Ok(current)
+}
+
+fn create_at(parent: &OwnedFd, name: &OsStr, is_file: bool) -> rustix::io::Result<()> {
+    let mode = Mode::from_raw_mode(0o755);
+    // This process has a single thread.
+    let mask = umask(Mode::empty());
+    let result = match is_file {
+        true => openat(parent, name, OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC, mode).map(drop),
+        false => mkdirat(parent, name, mode),
+    };
+    umask(mask);
+    // A program and its first check enter at the same time, and share their `/tmp`.
+    result.or_else(|cause| if cause == Errno::EXIST { Ok(()) } else { Err(cause) })
+}
+
+fn path_of(descriptor: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn nothing_is_created_through_a_link_among_temporary_files() {
+        let folder = tempfile::tempdir().unwrap();
+        for (target, rest) in [(folder.path().join("marker"), ""), (folder.path().to_owned(), "/marker")] {
+            let link = tempfile::Builder::new()
+                .make_in("/tmp", |link| std::os::unix::fs::symlink(&target, link))
+                .unwrap();
+            let error =
+                make_reachable(format!("{}{rest}", link.path().display()).as_ref(), true).unwrap_err();
+            assert!(
+                error.to_string().ends_with("is a link") && !folder.path().join("marker").exists(),
+                "{error}"
+            );
         }
     }
-    Ok(())
 }
