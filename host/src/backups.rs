@@ -1,11 +1,14 @@
 //! Backs volumes up and restores them, when control asks for it. Control decides when, and where the files go.
 
+pub(crate) mod dump_folder;
 pub(crate) mod hook;
 mod partial_dumps;
 
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
-use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
+use atoll_backup::{
+    Annotations, BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background,
+};
 use atoll_model::ObjectId;
 use atoll_process::fair_share::FairSemaphore;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -32,22 +35,22 @@ impl Backups {
         }
     }
 
-    /// Backs up the volumes in `folder`. `check` says whether they are fit for a backup, and returns its generation.
+    /// Backs up the volumes in `folder`. `check` says whether they are fit for a backup, and returns its annotations.
     /// The backup ends soon after this future is dropped.
     pub(crate) async fn back_up(
         self,
         folder: PathBuf,
         question: BackUpVolumes,
-        check: impl Future<Output = Result<Option<u64>, String>>,
+        check: impl Future<Output = Result<Annotations, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         // With a dump, a warning about the files beside it says nothing about the backup's worth.
         let retention = Retention { unmarked: question.before.is_empty(), ..Retention::last(keep) };
         let _place = self.backing_up.acquire(&question.org).await;
-        let generation = check.await?;
+        let annotations = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up_generation(&folder, generation, &question.exclude, retention, read_back)
+            repository.back_up_annotated(&folder, annotations, &question.exclude, retention, read_back)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,

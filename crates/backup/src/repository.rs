@@ -60,7 +60,7 @@ pub struct StoredBackup {
     pub follows_repair: bool,
     /// Why its files may be inconsistent; empty if nothing was noticed.
     pub warning: String,
-    /// See [`Repository::back_up_generation`]; 0 if it has none.
+    /// See [`crate::Annotations::generation`]; 0 if it has none.
     pub generation: u64,
 }
 
@@ -270,8 +270,15 @@ mod tests {
         let first = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
         assert_eq!((first.len(), first[0].files), (1, 4));
         fs::write(data.join("rows/one"), "12").unwrap();
-        let second =
-            repository.back_up_generation(&data, Some(7), &[], Retention::last(2), ReadBack::Sample).unwrap();
+        let second = repository
+            .back_up_annotated(
+                &data,
+                crate::Annotations { generation: Some(7), lacks_dump: false },
+                &[],
+                Retention::last(2),
+                ReadBack::Sample,
+            )
+            .unwrap();
         assert_eq!(Vec::from_iter(second.iter().map(|backup| backup.generation)), [0, 7]);
         assert!(second[1].added_bytes < 10_000, "what did not change is not sent again: {second:?}");
 

@@ -57,8 +57,16 @@ pub(crate) struct Selection<'a> {
     pub exclude: &'a [String],
     /// Set if a program may write to them.
     pub versions: Option<FileVersions>,
-    /// The version of the files, if their owner counts versions.
+    pub annotations: Annotations,
+}
+
+/// What the owner of the files says about a backup of them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Annotations {
+    /// The version of the files, if it counts versions. No clock affects that.
     pub generation: Option<u64>,
+    /// Whether the command that dumps them could not run. Such backups never push out the last one with a dump.
+    pub lacks_dump: bool,
 }
 
 struct ReadContext {

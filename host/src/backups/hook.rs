@@ -1,5 +1,6 @@
 //! Runs a service's command `before` a backup, and stops it before its dump takes the room that the service needs.
 
+use super::dump_folder::DumpFolder;
 use super::partial_dumps::PartialDumps;
 use crate::check::CheckError;
 use crate::disk::DiskSpace;
@@ -27,14 +28,17 @@ const GRACE_BYTES: u64 = 32 << 20;
 const RETRY_ROOM_BYTES: u64 = 192 << 20;
 /// The time for a write in progress, after SIGSTOP.
 const PAUSE_DELAY: Duration = Duration::from_millis(200);
+const LEFTOVERS_ADVICE: &str = "Delete what the command has left in the volume, or the service may run out of room; \
+                                the host does that for a dump in $ATOLL_DUMP_DIR";
 
 /// Runs the command beside the instance that has the volumes. The error is for the app's developer.
 pub(crate) async fn run(
     streams: &Streams,
     (volumes, set): (&Volumes, &ObjectId),
-    instance: ExecTarget,
+    mut instance: ExecTarget,
     words: &[String],
-) -> Result<(), String> {
+) -> Result<Option<DumpFolder>, String> {
+    let dump = blocking(|| DumpFolder::create(&mut instance, words))?;
     let image = volumes.image_of(set);
     let image_bytes = blocking(|| image.size_bytes());
     let kill_limits = size::unenforced(instance.volume_limits, image_bytes);
@@ -75,7 +79,17 @@ pub(crate) async fn run(
             () = sleep(TIMEOUT) => format!("`{name}` did not end within an hour"),
         }
     };
-    let result = supervise(streams.spawn(instance.surroundings, words).await?, &image.folder, abort).await?;
+    let command = streams.spawn(instance.surroundings, words).await?;
+    let result = match supervise(command, &image.folder, abort).await {
+        Ok(result) => result,
+        Err((cause, partial_dumps)) => {
+            // This removes the folder, so that only the files outside of it are named.
+            let advice = dump.map_or(LEFTOVERS_ADVICE, |_| "$ATOLL_DUMP_DIR was removed").to_owned();
+            return Err([vec![cause], blocking(|| partial_dumps.clean_up()), vec![advice]]
+                .concat()
+                .join(". "));
+        }
+    };
     // The end of a program signals the commands beside it, and a shell with a trap then exits with 0.
     if !instance.program.is_some_and(|saved| is_alive(saved.pid, saved.start_time)) {
         return Err("the service's program has ended meanwhile, as in a deploy or a restart".to_owned());
@@ -83,7 +97,8 @@ pub(crate) async fn run(
     match result {
         // A restore would refuse a backup that does not fit.
         (ExitInfo { status: 0, .. }, _) => {
-            size::room(&limits).await.map(drop).map_err(|full| format!("with its output, {full}"))
+            blocking(|| dump.iter().try_for_each(DumpFolder::check_written))?;
+            size::room(&limits).await.map(|_| dump).map_err(|full| format!("with its output, {full}"))
         }
         // A container engine reports SIGKILL as a shell does.
         (ExitInfo { status: 137, .. } | ExitInfo { signal: 9, .. }, _) => {
@@ -96,12 +111,12 @@ pub(crate) async fn run(
     }
 }
 
-/// Waits for the command. After an abort, the error names its unfinished files.
+/// Waits for the command. After an abort, returns the cause and its unfinished files.
 async fn supervise(
     command: RunningCommand,
     folder: &Path,
     abort: impl Future<Output = String>,
-) -> Result<(ExitInfo, Vec<u8>), String> {
+) -> Result<(ExitInfo, Vec<u8>), (String, PartialDumps)> {
     let (find_family, mut exit) = (command.family_finder(), std::pin::pin!(command.wait()));
     let cause = tokio::select! {
         exit = &mut exit => return Ok(exit),
@@ -116,7 +131,7 @@ async fn supervise(
             }
         }
     };
-    let Ok(family) = timeout(GRACE, search).await else { return Err(cause) };
+    let Ok(family) = timeout(GRACE, search).await else { return Err((cause, PartialDumps::default())) };
     blocking(|| family.signal(Signal::STOP));
     sleep(PAUSE_DELAY).await;
     let (dumps, free) = blocking(|| {
@@ -134,8 +149,7 @@ async fn supervise(
     if !has_ended {
         let _is_stuck = timeout(GRACE, exit).await;
     }
-    let advice = "Check what the command has left in the volume: the service may run out of room".to_owned();
-    Err([vec![cause], blocking(|| dumps.clean_up()), vec![advice]].concat().join(". "))
+    Err((cause, dumps))
 }
 
 /// The free space at which the command is stopped: ahead of evictions, yet a small dump works on a disk that is low.

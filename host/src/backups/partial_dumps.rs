@@ -10,7 +10,7 @@ use std::path::Path;
 /// Smaller files are left alone.
 const BYTES_MIN: u64 = 1 << 20;
 /// Programs whose output is only a copy. That of others, such as `tar --remove-files`, may be all that is left.
-const DUMP_TOOLS: [&str; 5] = ["pg_dump", "pg_dumpall", "mysqldump", "mariadb-dump", "mongodump"];
+const DUMP_TOOLS: [&str; 4] = ["pg_dump", "mysqldump", "mariadb-dump", "mongodump"];
 
 /// The files by their inodes, and whether a dump tool has written each. They are held open, since their paths are a tenant's.
 #[derive(Debug, Default)]

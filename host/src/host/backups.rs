@@ -2,9 +2,10 @@
 
 use super::HostView;
 use crate::backups::hook;
+use crate::streams::ExecTarget;
 use crate::supervisor::State;
 use crate::volumes;
-use atoll_model::ObjectId;
+use atoll_backup::Annotations;
 use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
 use std::sync::{Arc, PoisonError};
@@ -28,31 +29,39 @@ impl HostView {
         })
         .await?;
         // Outside of the backup's turn: a dump that waits for a lock must not hold up the backups of others.
-        if !question.before.is_empty() {
-            self.run_before(&set, &question).await?;
-        }
+        let instance = self.dumping_instance(&question).await?;
+        let lacks_dump = instance.is_none() && !question.before.is_empty();
+        let _dump_folder = match instance {
+            Some(instance) => hook::run(&self.streams, (&self.volumes, &set), instance, &question.before)
+                .await
+                .map_err(|error| format!("the command `before`: {error}"))?,
+            None => None,
+        };
         self.flush_guest(&question.instance).await?;
         let check = blocking(move || {
-            volumes.check_for_backup(&set, has_backups).map(|()| volumes.next_generation(&set, &latest))
+            volumes
+                .check_for_backup(&set, has_backups)
+                .map(|()| Annotations { generation: volumes.next_generation(&set, &latest), lacks_dump })
         });
         self.backups.clone().back_up(folder, question, check).await
     }
 
-    async fn run_before(&self, set: &ObjectId, question: &BackUpVolumes) -> Result<(), String> {
+    /// The instance beside which `before` runs, if there is both.
+    async fn dumping_instance(&self, question: &BackUpVolumes) -> Result<Option<ExecTarget>, String> {
+        if question.before.is_empty() {
+            return Ok(None);
+        }
         if !question.instance.is_empty() {
             self.await_start(&question.instance).await;
         }
-        let instance = match self.running(&question.instance) {
-            Ok(instance) => instance,
-            // Without a program, its files are at rest.
-            Err(_) if question.exclude.is_empty() => return Ok(()),
+        match self.running(&question.instance) {
             // The backup would have an outdated copy in place of the excluded files.
-            Err(_) => {
-                return Err("the service does not run, and its backup needs what `before` writes".to_owned());
+            Err(_) if !question.exclude.is_empty() => {
+                Err("the service does not run, and its backup needs what `before` writes".to_owned())
             }
-        };
-        let result = hook::run(&self.streams, (&self.volumes, set), instance, &question.before).await;
-        result.map_err(|error| format!("the command `before`: {error}"))
+            // Without a program, its files are at rest.
+            instance => Ok(instance.ok()),
+        }
     }
 
     /// Has a microVM write its memory-mapped files, which the host does not see until then.

@@ -2,6 +2,7 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
+use crate::source::Annotations;
 use crate::source::{BackupSource, FileVersions, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -14,6 +15,9 @@ use std::sync::Arc;
 /// Maximum passes over files in use. Each reads only what has changed since the one before, and so is less likely to
 /// meet a change.
 const PASSES_MAX: u32 = 4;
+const NO_DUMP_TAG: &str = "no-dump";
+const NO_DUMP_WARNING: &str =
+    "the service did not run, so `before` made no dump; one among its files is older, or incomplete";
 
 impl Repository {
     /// Backs up what is in `folder`, and then removes the expired backups. Returns those that are left, oldest first.
@@ -29,17 +33,17 @@ impl Repository {
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        self.back_up_generation(folder, None, exclude, retention, read_back)
+        self.back_up_annotated(folder, Annotations::default(), exclude, retention, read_back)
     }
 
-    /// The same for a folder whose owner counts its backups. The backup keeps that number, which no clock affects.
+    /// The same with annotations, which the backup keeps.
     ///
     /// # Errors
     /// As for [`Self::back_up`].
-    pub fn back_up_generation(
+    pub fn back_up_annotated(
         &self,
         folder: &Path,
-        generation: Option<u64>,
+        annotations: Annotations,
         exclude: &[String],
         retention: Retention,
         read_back: ReadBack,
@@ -49,7 +53,7 @@ impl Repository {
             paths: &[folder.to_owned()],
             exclude,
             versions: Some(FileVersions::begin(folder)),
-            generation,
+            annotations,
         };
         self.archive(&selection, retention, read_back)
     }
@@ -80,7 +84,13 @@ impl Repository {
             return Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display())));
         }
         self.archive(
-            &Selection { folder, paths: &paths, exclude: &[], versions: None, generation: None },
+            &Selection {
+                folder,
+                paths: &paths,
+                exclude: &[],
+                versions: None,
+                annotations: Annotations::default(),
+            },
             retention,
             read_back,
         )
@@ -134,8 +144,12 @@ impl Repository {
         }
         snapshot.description = inconsistency.map(|cause| cause.to_string());
         self.check(restic, vec![snapshot.tree], read_back)?;
-        if let Some(generation) = selection.generation {
+        if let Some(generation) = selection.annotations.generation {
             snapshot.tags.add(format!("{GENERATION_TAG}{generation}"));
+        }
+        if selection.annotations.lacks_dump {
+            snapshot.tags.add(NO_DUMP_TAG.to_owned());
+            snapshot.description = Some(NO_DUMP_WARNING.to_owned());
         }
         if follows_repair {
             snapshot.tags.add(REPAIR_TAG.to_owned());
@@ -173,10 +187,14 @@ fn expire(
     let mut all = restic.get_all_snapshots()?;
     all.sort_by_key(|snapshot| snapshot.time.timestamp());
     let mut keeps = retention.keeps();
+    let last_dump =
+        all.iter().rfind(|snapshot| !snapshot.tags.contains(NO_DUMP_TAG)).map(|snapshot| snapshot.id);
     // Backups from a clock that was ahead must not push out the new one.
     let (all, old): (Vec<_>, Vec<_>) = all.into_iter().rev().partition(|snapshot| {
         let backup = kept(snapshot);
-        keeps((backup.at_ms, !backup.warning.is_empty())) || backup.id == new_id
+        keeps((backup.at_ms, !backup.warning.is_empty()))
+            || backup.id == new_id
+            || Some(snapshot.id) == last_dump
     });
     if !old.is_empty() {
         restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;

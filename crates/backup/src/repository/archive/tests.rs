@@ -105,3 +105,17 @@ fn a_damaged_snapshot_file_is_named() {
     let text = repository.verify(&id).unwrap_err().to_string();
     assert!(text.contains(&format!("snapshots/{id}: it is damaged")), "{text}");
 }
+
+#[test]
+fn backups_without_a_dump_are_marked_and_leave_the_last_one_with_it() {
+    let [data, storage] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let repository = repository(Folder::new(storage.path()));
+    let marks = [false, true, true, false].map(|lacks_dump| {
+        let annotations = crate::Annotations { generation: None, lacks_dump };
+        let kept = repository
+            .back_up_annotated(data.path(), annotations, &[], Retention::last(1), ReadBack::Sample)
+            .unwrap();
+        Vec::from_iter(kept.iter().map(|backup| backup.warning.contains("no dump")))
+    });
+    assert_eq!(marks, [&[false][..], &[false, true], &[false, true], &[false]]);
+}

@@ -1,0 +1,64 @@
+//! The folder for the dump of one backup. Everything in it is a copy, so the host can remove what a failed command has left.
+
+use crate::streams::ExecTarget;
+use atoll_bundle::remove_tree;
+use atoll_model::Volume;
+use atoll_process::files::blocking;
+use rustix::fs::{Mode, OFlags};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+const VARIABLE: &str = "ATOLL_DUMP_DIR";
+/// Within the service's first volume, where a restore brings it back.
+const NAME: &str = "atoll-dump";
+
+/// It is removed when this is dropped.
+#[derive(Debug)]
+pub(crate) struct DumpFolder(PathBuf);
+
+impl DumpFolder {
+    /// Makes an empty one and sets its variable, if the command names that. Blocks.
+    pub(super) fn create(instance: &mut ExecTarget, words: &[String]) -> Result<Option<Self>, String> {
+        let first =
+            instance.volume_limits.first().filter(|_| words.iter().any(|word| word.contains(VARIABLE)));
+        let Some((name, volume)) = first.and_then(|first| first.name.clone().zip(Some(&first.folder))) else {
+            return Ok(None);
+        };
+        let environment = &mut instance.surroundings.environment;
+        let parent = environment
+            .get(&Volume { name, path: None, size_bytes: None }.variable())
+            .ok_or("its volume has no path")?;
+        environment.insert(VARIABLE.to_owned(), format!("{parent}/{NAME}"));
+        let folder = Self(volume.join(NAME));
+        folder.reset(volume).map_err(|cause| format!("${VARIABLE} can't be created: {cause}"))?;
+        Ok(Some(folder))
+    }
+
+    /// A backup without its dump must not count. Blocks.
+    pub(super) fn check_written(&self) -> Result<(), String> {
+        let has_files = fs::read_dir(&self.0).is_ok_and(|mut entries| entries.next().is_some());
+        has_files.then_some(()).ok_or_else(|| format!("it has written nothing to ${VARIABLE}"))
+    }
+
+    fn reset(&self, volume: &Path) -> io::Result<()> {
+        remove_tree(&self.0)?;
+        fs::create_dir(&self.0)?;
+        // The program could have put a link in its place.
+        let folder =
+            rustix::fs::open(&self.0, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+        // A container's command may run as any of its users.
+        rustix::fs::fchmod(&folder, Mode::from_raw_mode(0o777))?;
+        let owner = volume.metadata()?;
+        let _is_not_root = fchown(&folder, Some(owner.uid()), Some(owner.gid())).is_err();
+        Ok(())
+    }
+}
+
+impl Drop for DumpFolder {
+    fn drop(&mut self) {
+        if let Err(cause) = blocking(|| remove_tree(&self.0)) {
+            tracing::warn!(folder = %self.0.display(), %cause, "a dump stays until the next backup");
+        }
+    }
+}
