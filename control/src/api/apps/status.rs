@@ -6,18 +6,27 @@ use crate::api::app_filter::{app_name, no_app};
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::node_support::shares_network;
+use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{suspension, volumes};
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, PlatformDefaults, VolumeSet};
+use crate::state::store::objects::{App, Backups, PlatformDefaults, VolumeSet};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
 use atoll_api_types::nodes::{Ready, RegionReady};
-use atoll_model::Role;
+use atoll_model::{ClusterName, Role};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use http::StatusCode;
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+fn backup_failure(api: &Api, cluster: &ClusterName) -> Option<String> {
+    let order = api.store.read(|store| VolumeOrder::read(store, cluster));
+    order.spec.as_ref().filter(|spec| !spec.backup.off)?;
+    let mut all = order.active().filter_map(|set| api.store.get::<Backups>(&Backups::tail(cluster, &set.id)));
+    all.find(|backups| !backups.failure.is_empty())
+        .map(|backups| format!("its last backup failed: {}", backups.failure))
+}
 
 /// An app's last deploy, services, instances and edges
 #[utoipa::path(get, path = "/v1/status/{app}",
@@ -48,6 +57,12 @@ pub(in crate::api) async fn app(
     });
     let failure = api.traffic.state().collector_error(&format!("{}/{app}", caller.org));
     let sets = api.store.list::<VolumeSet>(&prefix);
+    for cluster in BTreeSet::from_iter(sets.iter().map(|set| &set.cluster)) {
+        if let Some(service) = services.iter_mut().find(|service| service.service == cluster.service.as_str())
+        {
+            service.warnings.extend(backup_failure(&api, cluster));
+        }
+    }
     let missing_volumes = sets.iter().filter(|set| set.is_usable()).filter_map(|set| {
         let users = volumes::users(api.store.list(&format!("{}/", set.cluster)), &set.id);
         Some(format!("{}: {}", set.cluster.service, volumes::why_missing(&api.store, &world, set, &users)?))
