@@ -3,12 +3,13 @@
 
 use atoll_bundle_replica::{FetchBackoff, FetchError, ProgressReporter, say_it_waits};
 use atoll_model::external::EgressField;
+use atoll_model::variable::is_file_name;
 use atoll_model::{ClusterName, InstanceId, SecretUse, ServiceSpec};
 use atoll_process::files::{private_dir, write_atomic};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Requests an instance's secrets from control. Returns the values by name.
@@ -37,7 +38,7 @@ pub(crate) fn of_egress(spec: &ServiceSpec) -> SecretVariables {
 /// Reads the secrets in a folder, by variable; `None` if any is missing.
 pub(crate) fn load(folder: &Path, uses: &SecretVariables) -> Option<BTreeMap<String, String>> {
     let read = |(variable, used): (&String, &SecretUse)| {
-        let file = folder.join(variable);
+        let file = file_of(folder, variable).ok()?;
         let value = match used.file {
             true => file.is_file().then(|| file.to_str().map(str::to_owned))??,
             false => std::fs::read_to_string(&file).ok()?,
@@ -88,12 +89,18 @@ pub(crate) async fn ask(
     }
 }
 
+/// The name is a tenant's, and an earlier control has not checked it.
+fn file_of(folder: &Path, variable: &str) -> io::Result<PathBuf> {
+    let invalid = || io::Error::other(format!("`{}` is not the name of a variable", variable.escape_debug()));
+    is_file_name(variable).then(|| folder.join(variable)).ok_or_else(invalid)
+}
+
 fn save(folder: &Path, uses: &SecretVariables, values: &BTreeMap<String, Vec<u8>>) -> io::Result<()> {
     private_dir(folder)?;
     for (variable, used) in uses {
         let value = values.get(used.secret.as_str());
         let value = value.ok_or_else(|| io::Error::other(format!("control sent no `{}`", used.secret)))?;
-        write_atomic(&folder.join(variable), value, 0o600)?;
+        write_atomic(&file_of(folder, variable)?, value, 0o600)?;
     }
     Ok(())
 }
@@ -147,5 +154,18 @@ mod tests {
         let whose = (&"default/shop/web".parse().unwrap(), &InstanceId::from_parts(1, 1));
         let why = prepare(&ask, whose, folder.path(), &uses(), &say).await.unwrap_err();
         assert_eq!(why, "no such secret");
+    }
+
+    #[test]
+    fn a_variable_names_no_file_outside_of_its_folder() {
+        let top = tempfile::tempdir().unwrap();
+        let (folder, marker) = (top.path().join("secrets"), top.path().join("marker"));
+        std::fs::write(&marker, "kept").unwrap();
+        for variable in ["../marker".to_owned(), marker.display().to_string()] {
+            let uses = [(variable, SecretUse { secret: "key".parse().unwrap(), file: false })].into();
+            assert!(save(&folder, &uses, &[("key".to_owned(), b"new".to_vec())].into()).is_err());
+            assert!(load(&folder, &uses).is_none());
+        }
+        assert_eq!(std::fs::read(marker).unwrap(), b"kept");
     }
 }

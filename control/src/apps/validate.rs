@@ -289,6 +289,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_variable_of_a_secret_is_no_path() {
+        for (variable, count) in [("db-password", 0), ("../key", 1), ("/key", 1), ("..", 1)] {
+            let secret = atoll_model::SecretUse { secret: "key".parse().unwrap(), file: false };
+            let spec =
+                ServiceSpec { secrets: [(variable.to_owned(), secret)].into(), ..ServiceSpec::default() };
+            let mut faults = Faults::default();
+            templates::check(&"web".parse().unwrap(), &spec, &mut faults);
+            assert_eq!(faults.0.len(), count, "{variable}");
+        }
+    }
+
+    #[test]
     fn a_rule_for_another_organization_is_refused_with_the_reason() {
         let text = |from: &str| {
             format!(

@@ -80,6 +80,7 @@ pub mod telemetry;
 pub mod template;
 pub mod tls;
 pub mod traffic;
+pub mod variable;
 
 pub use backup::BackupSpec;
 pub use cache::{CacheRule, CacheRuleError, HostSpec, QueryKey, Tier};

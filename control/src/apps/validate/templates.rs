@@ -1,9 +1,13 @@
 //! Checks the variables that refer to other values.
 
 use super::Faults;
+use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_file_name};
 use atoll_model::{ServiceName, ServiceSpec};
 
 pub(super) fn check(service: &ServiceName, spec: &ServiceSpec, faults: &mut Faults) {
+    for variable in spec.secrets.keys().filter(|variable| !is_file_name(variable)) {
+        faults.add(format!("services.{service}.secrets.{}", variable.escape_debug()), ENVIRONMENT_NAME_RULE);
+    }
     let is_not_plain = |name: &&str| spec.secrets.contains_key(*name) || spec.templates.contains_key(*name);
     for (variable, template) in &spec.templates {
         let at = format!("services.{service}.templates.{variable}");
