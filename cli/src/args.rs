@@ -127,6 +127,9 @@ pub(crate) enum Command {
     /// Write an atoll.toml from another platform's file: fly.toml, koyeb.yaml, compose.yaml or Procfile
     #[command(after_help = examples::IMPORT)]
     Import(ImportArgs),
+    /// Convert atoll.toml to the newest version of its format, and say what that changes
+    #[command(after_help = examples::CONVERT)]
+    Convert(ConvertArgs),
     /// Add PostgreSQL, Redis or MySQL to atoll.toml, with a volume, a password and backups
     #[command(after_help = examples::ADD)]
     Add(AddArgs),

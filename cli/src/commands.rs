@@ -15,6 +15,7 @@ mod ci;
 mod completions;
 mod connect;
 mod context;
+mod convert;
 mod dashboard;
 mod delete;
 mod deploy;
@@ -135,6 +136,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Delete(args) => block_on(delete::run(args, global)).map(done),
         Command::Launch(args) => block_on(launch::run(args, global)).map(done),
         Command::Init(args) => block_on(init::run(args, global)).map(done),
+        Command::Convert(args) => convert::run(&args, global).map(done),
         Command::Import(args) => block_on(import::run(args, global)).map(done),
         Command::Open(args) => block_on(open::run(args, global)).map(done),
         Command::Dashboard(args) => block_on(dashboard::run(args, global)).map(done),

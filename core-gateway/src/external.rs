@@ -127,7 +127,7 @@ impl ExternalCluster {
     /// Decides what the sidecar of a called instance decides for others: whether the caller may do this.
     pub(crate) fn authorize(&self, caller: Caller<'_>, head: &request::Parts) -> Result<(), Reason> {
         let is_bytes = head.headers.get(headers::PROTOCOL).is_some_and(|name| name == "tcp");
-        if is_bytes != (self.protocol == Protocol::Tcp) {
+        if is_bytes != (self.protocol == Protocol::Tcp) || head.headers.contains_key(headers::PORT) {
             return Err(Reason::NotAuthorized);
         }
         let normal = normalize(head.uri.path()).ok();

@@ -5,11 +5,13 @@ use crate::downstream::Downstream;
 use crate::request::{Connection, unsent};
 use crate::summaries::healthy;
 use crate::views::{Cluster, Snapshot};
-use atoll_model::{ClusterName, InstanceSelector, Reason};
+use atoll_model::{ClusterName, InstanceSelector, OrgName, Reason, RegionName};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{AttemptCounter, Body, Exchange, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
+use atoll_routing::instance_address::instance_address;
+use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
 use atoll_wire::sidecar::ServiceLookup;
 use http::Response;
@@ -36,34 +38,39 @@ impl Connection {
             Downstream::Service { .. } | Downstream::Client => return Err(unsent(Reason::NotAuthorized)),
         };
         let (selector, snapshot) = (selector_of(fields)?, Arc::clone(&shared.views.load()));
-        let found = match (snapshot.clusters.get(asked), &selector) {
-            (Some(cluster), None) => self.of_service(&snapshot, cluster),
-            (Some(cluster), Some(selector))
-                if cluster.outside.is_none() && cluster.regions.contains(&selector.region) =>
-            {
-                if selector.region == shared.region {
-                    of_region(&snapshot, cluster, selector)
-                } else if from_gateway {
+        let search = fields.get(headers::LOOKUP_INSTANCE).and_then(|key| key.to_str().ok());
+        let cluster = snapshot.clusters.get(asked).filter(|cluster| {
+            let runs_there = |selector: &InstanceSelector| {
+                cluster.outside.is_none() && cluster.regions.contains(&selector.region)
+            };
+            search.is_some() || selector.as_ref().is_none_or(runs_there)
+        });
+        let found = match (cluster, &selector, search) {
+            (Some(cluster), Some(selector), _) if selector.region != shared.region => {
+                if from_gateway {
                     return Err(unsent(Reason::NoInstance));
-                } else {
-                    let (mut head, _) = std::mem::take(&mut exchange.request).into_parts();
-                    headers::strip_internal_except(&mut head.headers, &[headers::LOOKUP, headers::SELECTOR]);
-                    head.headers.insert(headers::CALLER, id);
-                    let outgoing = UpstreamRequest::new(
-                        head,
-                        Body::empty(),
-                        Arc::clone(&cluster.to),
-                        exchange.interim.clone(),
-                    );
-                    return Ok(self
-                        .worker
-                        .regions
-                        .forward_to(&selector.region, &outgoing, tries)
-                        .await?
-                        .response);
                 }
+                let (mut head, _) = std::mem::take(&mut exchange.request).into_parts();
+                let kept = [headers::LOOKUP, headers::LOOKUP_INSTANCE, headers::SELECTOR];
+                headers::strip_internal_except(&mut head.headers, &kept);
+                head.headers.insert(headers::CALLER, id);
+                let outgoing = UpstreamRequest::new(
+                    head,
+                    Body::empty(),
+                    Arc::clone(&cluster.to),
+                    exchange.interim.clone(),
+                );
+                return Ok(self
+                    .worker
+                    .regions
+                    .forward_to(&selector.region, &outgoing, tries)
+                    .await?
+                    .response);
             }
-            _ => ServiceLookup::default(),
+            (_, _, Some(key)) => find_instance(&snapshot, &org, &shared.region, key),
+            (Some(cluster), None, None) => self.of_service(&snapshot, cluster),
+            (Some(cluster), Some(selector), None) => of_region(&snapshot, cluster, selector),
+            (None, _, None) => ServiceLookup::default(),
         };
         Ok(Response::new(Body::full(found.encode_to_vec())))
     }
@@ -75,6 +82,30 @@ impl Connection {
             || self.worker.regions.any_healthy(reports, &cluster.regions, &cluster.to);
         ServiceLookup { healthy, ..described(cluster) }
     }
+}
+
+/// Searches the organization's instances in this region for an address or an id.
+fn find_instance(snapshot: &Snapshot, org: &OrgName, region: &RegionName, key: &str) -> ServiceLookup {
+    let (prefix, address, mut regions) =
+        (format!("{org}/"), key.parse::<std::net::Ipv4Addr>(), BTreeSet::new());
+    for (name, cluster) in snapshot.clusters.iter() {
+        let Some((app, service)) = name.strip_prefix(&prefix).and_then(|rest| rest.split_once('/')) else {
+            continue;
+        };
+        let matches = |endpoint: &&Endpoint| match address {
+            _ if endpoint.hostname.is_empty() => false,
+            Ok(address) => instance_address(name, region.as_str(), &endpoint.hostname) == address,
+            Err(_) => *endpoint.hostname == *key,
+        };
+        if let Some(endpoint) =
+            snapshot.endpoints.get(name).and_then(|endpoints| endpoints.all.iter().find(matches))
+        {
+            let instance = format!("{}.{region}.{service}.{app}.internal", endpoint.hostname);
+            return ServiceLookup { instance, ..ServiceLookup::default() };
+        }
+        regions.extend(cluster.regions.iter().filter(|other| *other != region));
+    }
+    ServiceLookup { regions: regions.iter().map(ToString::to_string).collect(), ..ServiceLookup::default() }
 }
 
 /// An instance that is asked for by name counts as healthy while it exists.

@@ -260,6 +260,7 @@ impl Connection {
                 headers::REVISIONS,
                 headers::PORT,
                 headers::SELECTOR,
+                headers::CALLER_ADDRESS,
             ],
         };
         headers::strip_internal_except(fields, kept);

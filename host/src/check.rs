@@ -43,7 +43,7 @@ struct ObservedPorts {
     /// Other addresses where the program listens, and the time to look for them again.
     elsewhere: Vec<SocketAddr>,
     elsewhere_due: Instant,
-    /// The loopback address that accepted the last connection.
+    /// The address that accepted the last connection.
     ip: IpAddr,
 }
 
@@ -140,7 +140,7 @@ impl Target {
         Self { port, is_named: true, ..self.clone() }
     }
 
-    /// Sets the loopback address through which an earlier run of the host reached the program.
+    /// Sets the address through which an earlier run of the host reached the program.
     #[must_use]
     pub(crate) fn reached_at(self, ip: IpAddr) -> Self {
         self.seen().ip = ip;
@@ -152,7 +152,7 @@ impl Target {
         &self.family
     }
 
-    /// The loopback address that accepted the last connection: `::1` for programs that don't accept any on 127.0.0.1.
+    /// The address that accepted the last connection: 127.0.0.1, or else `::1` or the instance's own.
     #[must_use]
     pub(crate) fn ip(&self) -> IpAddr {
         self.seen().ip
@@ -188,16 +188,24 @@ impl Target {
         let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
         let network = self.network.as_ref().map(FirstProcess::network).transpose()?;
         let to = async |ip| connect(network.as_ref(), SocketAddr::new(ip, self.port)).await;
-        if self.is_named {
-            return to(self.ip()).await;
-        }
-        let (stream, ip) = match to(v4).await {
-            Ok(stream) => (stream, v4),
-            // Some programs bind `localhost` only to `::1`.
-            Err(cause) => (to(v6).await.map_err(|_| cause)?, v6),
+        // Some programs bind `localhost` only to `::1`, and some bind their hostname.
+        let own = self.network.as_ref().and_then(|first| first.address).map(IpAddr::from);
+        let loopback = match self.is_named {
+            true => vec![if self.ip().is_ipv6() { v6 } else { v4 }],
+            false => vec![v4, v6],
         };
-        self.seen().ip = ip;
-        Ok(stream)
+        let mut first_cause = None;
+        for ip in loopback.into_iter().chain(own) {
+            match to(ip).await {
+                Ok(stream) if self.is_named => return Ok(stream),
+                Ok(stream) => {
+                    self.seen().ip = ip;
+                    return Ok(stream);
+                }
+                Err(cause) => first_cause = first_cause.or(Some(cause)),
+            }
+        }
+        Err(first_cause.unwrap_or_else(|| io::ErrorKind::ConnectionRefused.into()))
     }
 
     async fn refused(&self, cause: io::Error) -> CheckError {

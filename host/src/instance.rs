@@ -154,7 +154,7 @@ impl Instance {
         let mut instance = Self {
             inputs: ProgramInputs::default(),
             build: BuildState::default(),
-            program: ProgramState::new(&saved, program),
+            program: ProgramState::new(&context, &saved, program),
             output: Output::new(&context, &folder, &sidecar.state.subscribe()),
             queue: QueueState::new(saved.spec.scaling.queue.is_some()),
             tasks: JoinSet::new(),

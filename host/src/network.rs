@@ -1,5 +1,7 @@
 //! Gives programs a network namespace of their own, whose only way in and out is the instance's sidecar.
 
+pub(crate) mod identity;
+
 use crate::config::{Config, NetworkMode};
 use crate::process::SavedProcess;
 use crate::program::launched;

@@ -76,6 +76,8 @@ pub(crate) struct SandboxSpec {
     /// The instance's folder on this host.
     pub folder: PathBuf,
     pub working_dir: PathBuf,
+    /// Whether that has the files of a deploy.
+    pub has_bundle: bool,
     /// The host's folder that is its `/tmp`.
     pub temporary: PathBuf,
     /// The program, if its path is absolute.
@@ -93,17 +95,12 @@ pub(crate) struct SandboxSpec {
 }
 
 impl SandboxSpec {
-    /// Whether its files came with a deploy.
-    fn has_bundle(&self) -> bool {
-        self.working_dir.starts_with(&self.folder)
-    }
-
     /// What the deploy names below folders that are hidden.
     fn named(&self) -> Vec<PathBuf> {
         let is_hidden = |path: &&PathBuf| PRIVATE.iter().any(|place| path.starts_with(place));
-        let folder = Some(&self.working_dir).filter(|_| !self.has_bundle()).filter(is_hidden);
+        let folder = Some(&self.working_dir).filter(|_| !self.has_bundle).filter(is_hidden);
         // What is in the folder comes with it. A folder above, such as `/`, brings nothing.
-        let comes_with_it = self.has_bundle() || folder.is_some();
+        let comes_with_it = self.has_bundle || folder.is_some();
         let program = self
             .program
             .iter()
@@ -229,6 +226,10 @@ impl Sandboxes {
         }
     }
 
+    pub(crate) const fn uses_vms(&self) -> bool {
+        self.is_on && self.vm.is_some()
+    }
+
     /// What separates the programs here, for people; empty if nothing does.
     #[must_use]
     pub(crate) fn kind(&self) -> &'static str {
@@ -280,7 +281,7 @@ impl Sandboxes {
         std::fs::set_permissions(&temporary, Permissions::from_mode(0o1777)).map_err(failed)?;
         let names = names(folder, cluster, user, working_dir).map_err(failed)?;
         // Without a bundle, the program is somewhere on the host, and finds there what its user may read.
-        for tree in volumes.iter().chain(occupant.has_bundle().then_some(working_dir)) {
+        for tree in volumes.iter().chain(occupant.has_bundle.then_some(working_dir)) {
             give(tree, user).map_err(failed)?;
         }
         let secrets = Some(folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
@@ -309,7 +310,7 @@ impl Sandboxes {
 
     /// The node's own folders that an instance sees.
     fn seen(occupant: &SandboxSpec) -> Vec<PathBuf> {
-        let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle()).cloned();
+        let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle).cloned();
         let secrets = Some(occupant.folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
         let trust = Some(occupant.folder.join(crate::inspection::TRUST)).filter(|trust| trust.is_dir());
         occupant
@@ -460,7 +461,10 @@ fn names(
 ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let name = cluster.service.as_str();
     let lines = [
-        ("passwd", format!("{name}:x:{user}:{user}::{}:/bin/sh\n", home.display())),
+        (
+            "passwd",
+            format!("{name}:x:{user}:{user}::{}:/bin/sh\n", home.to_string_lossy().replace([':', '\n'], "_")),
+        ),
         ("group", format!("{name}:x:{user}:\n")),
     ];
     let mut made = Vec::new();
@@ -491,6 +495,7 @@ mod tests {
                 folder: "/data/i-1".into(),
                 temporary: "/data/i-1/tmp".into(),
                 working_dir: working_dir.into(),
+                has_bundle: working_dir.starts_with("/data"),
                 program: Some(program.into()),
                 volumes: Vec::new(),
                 tool: None,

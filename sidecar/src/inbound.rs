@@ -3,6 +3,7 @@
 mod access;
 mod adaptive;
 mod admission;
+mod backends;
 mod outcomes;
 mod scale_to_zero;
 mod utilization;
@@ -10,16 +11,17 @@ mod utilization;
 use self::access::{DenyCause, PayloadKind, Source};
 use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
+use self::backends::{Backends, PUBLIC_LOOPBACK, source_address};
 use self::outcomes::{Outcomes, PendingRequest, RequestState};
 use self::utilization::Utilization;
-use crate::state::InboundConfig;
+use crate::state::{InboundConfig, InboundPort};
 use crate::telemetry::Telemetry;
 use crate::telemetry::commands::CommandTap;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
 use atoll_process::network::{connect, connect_udp};
 use atoll_protocols::database::Sender;
-use atoll_proxy::forward::backend::{Backend, BackendConfig, NoResponse, SourceAddress};
+use atoll_proxy::forward::backend::{NoResponse, SourceAddress};
 use atoll_proxy::http::answer;
 use atoll_proxy::http::datagrams;
 use atoll_proxy::http::headers::{self, HopTimings, printable};
@@ -42,16 +44,12 @@ use tracing::warn;
 /// The only platform fields that the instance gets, and only on public requests.
 const SHOWN: [HeaderName; 5] =
     [headers::EDGE, headers::REGION, headers::CLIENT_IP, headers::MIRROR, headers::REPLAY_SOURCE];
-/// Where connections and datagrams from the edges' public ports come from, as in Istio. Programs trust 127.0.0.1:
-/// PostgreSQL asks it for no password. HTTP keeps that address, from which servers accept `X-Forwarded-*`.
-const PUBLIC_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 
 /// Answers requests from gateways and other sidecars.
 #[derive(Debug)]
 pub(crate) struct Inbound {
     serving: RefCell<InboundConfig>,
-    /// One for each port, as in [`InboundConfig::port`].
-    backends: RefCell<Vec<Option<Rc<Backend>>>>,
+    backends: RefCell<Backends>,
     /// Whether new requests are refused, because the time in which a drain still accepts them is over.
     is_draining: Cell<bool>,
     pub(crate) load: Rc<Load>,
@@ -59,8 +57,6 @@ pub(crate) struct Inbound {
     adaptive: RefCell<Option<Rc<AdaptiveLimit>>>,
     pub(crate) rest: ScaleToZero,
     presence: Rc<ActiveRequests>,
-    /// Most connections to the instance.
-    requests_max: usize,
     metrics: ProxyMetrics,
     pub(crate) telemetry: Rc<Telemetry>,
     own_id: SpiffeId,
@@ -113,7 +109,7 @@ impl Inbound {
         metrics: ProxyMetrics,
         telemetry: Rc<Telemetry>,
     ) -> Self {
-        let backends = backends(&serving, requests_max, &metrics);
+        let backends = Backends::new(requests_max, metrics.clone());
         let load = Load::new(requests_max, serving.limits.concurrency);
         Self {
             adaptive: RefCell::new(is_adaptive(&serving).then(AdaptiveLimit::new)),
@@ -123,7 +119,6 @@ impl Inbound {
             backends: RefCell::new(backends),
             is_draining: Cell::new(false),
             load,
-            requests_max,
             metrics,
             telemetry,
             own_id,
@@ -144,7 +139,7 @@ impl Inbound {
         let rest = serving.rest;
         let way = |to: &InboundConfig| (to.address, to.network.clone(), to.protocol, to.limits.connect());
         if way(&before) != way(&serving) {
-            *self.backends.borrow_mut() = backends(&serving, self.requests_max, &self.metrics);
+            self.backends.borrow_mut().clear();
         }
         // Requests that were held go on with the new connections.
         self.rest.update(rest);
@@ -241,12 +236,13 @@ impl Inbound {
         let peer = exchange.connection.identity.as_deref();
         let (source, carried, port) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
+        let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
         if carried == PayloadKind::Probe {
-            return boxed(|| self.probe(port)).await;
+            return boxed(|| self.probe(from, port)).await;
         }
         let present = self.presence.enter();
         let in_flight = (self.admit(&head.headers).await?, present);
-        let adaptive = self.adaptive.borrow().clone().filter(|_| port == 0);
+        let adaptive = self.adaptive.borrow().clone().filter(|_| port == InboundPort::Main);
         let slot = match &adaptive {
             Some(limit) => {
                 let patience = self.rest.patience(self.hold());
@@ -264,25 +260,28 @@ impl Inbound {
         let mut request = for_instance(Request::from_parts(head, body), &source);
         let started = Instant::now();
         if carried == PayloadKind::Datagrams {
-            let from = if source == Source::Public { PUBLIC_SOURCE } else { Ipv4Addr::LOCALHOST };
             return boxed(|| self.pass_flow(request, (from, port), &limits, in_flight)).await;
         }
-        if carried == PayloadKind::Bytes && source == Source::Public {
-            request.extensions_mut().insert(SourceAddress(PUBLIC_SOURCE));
+        if from == PUBLIC_LOOPBACK {
+            request.extensions_mut().insert(SourceAddress(from));
         }
-        let tap = if carried == PayloadKind::Bytes && port == 0 {
+        let tap = if carried == PayloadKind::Bytes && port == InboundPort::Main {
             self.tap(&source, request.body_mut())
         } else {
             None
         };
-        let backend = self.backends.borrow().get(port).cloned().flatten();
+        let backend = self.backends.borrow_mut().get(&self.serving.borrow(), from, port);
         let backend = backend.ok_or(unsent(Reason::InstanceUnreachable))?;
         let has_upload = slot.is_some() && upgrade.is_none() && !request.body().is_end_stream();
         let upload = has_upload.then(|| request.body_mut().counted());
         let sending = pin!(backend.send(request, upgrade, &limits, &exchange.interim, in_flight));
         let mut response = match slot {
             Some(slot) => boxed(|| slot.hold(upload, sending)).await?,
-            None => sending.await?,
+            None => sending.await.map_err(|failure| match port {
+                // A closed port that nobody has promised says nothing about the instance's health.
+                InboundPort::Undeclared(_) if !failure.sent => Failure::from(DenyCause::Port),
+                _ => failure.into(),
+            })?,
         };
         if carried == PayloadKind::Bytes {
             if let Some(tap) = tap {
@@ -321,11 +320,11 @@ impl Inbound {
     }
 
     /// Succeeds if the program accepts a connection.
-    async fn probe(&self, port: usize) -> Result<Response<Body>, Failure> {
+    async fn probe(&self, from: Ipv4Addr, port: InboundPort) -> Result<Response<Body>, Failure> {
         let (address, network, timeout) = {
             let serving = self.serving.borrow();
             let (address, _) = serving.port(port).ok_or(unsent(Reason::InstanceUnreachable))?;
-            (address, serving.network.clone(), serving.limits.connect())
+            (address, serving.network_from(from), serving.limits.connect())
         };
         match tokio::time::timeout(timeout, connect(network.as_ref(), address)).await {
             Ok(Ok(_connection)) => Ok(Response::new(Body::empty())),
@@ -337,13 +336,13 @@ impl Inbound {
     async fn pass_flow(
         &self,
         request: Request<Body>,
-        (from, port): (Ipv4Addr, usize),
+        (from, port): (Ipv4Addr, InboundPort),
         limits: &RequestLimits,
         held: impl Any,
     ) -> Result<Response<Body>, Failure> {
         let (address, network) = {
             let serving = self.serving.borrow();
-            (serving.port(port).ok_or(unsent(Reason::InstanceUnreachable))?.0, serving.network.clone())
+            (serving.port(port).ok_or(unsent(Reason::InstanceUnreachable))?.0, serving.network_from(from))
         };
         let socket = connect_udp(network.as_ref(), from, address).await;
         let socket = socket.map_err(|_no_way| unsent(Reason::InstanceUnreachable))?;
@@ -400,26 +399,6 @@ impl Handler for Inbound {
 
 fn is_adaptive(serving: &InboundConfig) -> bool {
     serving.protocol.is_http() && serving.limits.concurrency.is_some_and(|limits| limits.auto)
-}
-
-fn backends(
-    serving: &InboundConfig,
-    requests_max: usize,
-    metrics: &ProxyMetrics,
-) -> Vec<Option<Rc<Backend>>> {
-    let backend = |index| {
-        let (address, protocol) = serving.port(index)?;
-        let config = BackendConfig {
-            protocol,
-            address,
-            network: serving.network.clone(),
-            tls: None,
-            connections_max: requests_max,
-            connect_timeout: serving.limits.connect(),
-        };
-        Backend::new(config, metrics).map(Rc::new)
-    };
-    (0..=serving.ports.len()).map(backend).collect()
 }
 
 /// Removes the fields that concern this hop alone, and those that the instance must not see.

@@ -24,7 +24,7 @@ use atoll_proxy::net::admission::Admissions;
 use atoll_proxy::sample::LogSampler;
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::egress::Egress;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
 /// The outbound half of a sidecar.
@@ -49,6 +49,7 @@ impl Outbound {
             mesh: Rc::new(Mesh::new(identity, &metrics)),
             egress: RefCell::new(Rc::new(Egress::of(&own, &SidecarState::default()))),
             own,
+            address: OnceCell::new(),
             admissions: Admissions::new(requests_max),
             metrics,
             telemetry,
@@ -63,6 +64,9 @@ impl Outbound {
     /// Applies the host's state.
     pub(crate) fn update(&mut self, state: &SidecarState) {
         self.caller.mesh.update(state);
+        if let Ok(address) = crate::state::mesh_address(state).to_string().parse() {
+            self.caller.address.get_or_init(|| address);
+        }
         let egress = Egress::of(&self.caller.own, state);
         if !self.caller.egress.borrow().is_same(&egress) {
             *self.caller.egress.borrow_mut() = Rc::new(egress);

@@ -8,7 +8,9 @@ use atoll_model::{
     AppProtocol, ClusterName, NameError, NamedPort, PortName, Protocol, RegionName, RequestLimits,
 };
 use atoll_process::NetworkNamespace;
+use atoll_process::network::inbound::InboundRoute;
 use atoll_routing::authorize::AuthorizationPolicy;
+use atoll_routing::instance_address::instance_address;
 use atoll_wire::record::RegionCluster;
 use atoll_wire::sidecar::SidecarState;
 use http::HeaderValue;
@@ -57,18 +59,53 @@ pub(crate) struct InboundConfig {
     pub(crate) address: Option<SocketAddr>,
     /// The network that has the address; `None`: the host's.
     pub(crate) network: Option<NetworkNamespace>,
+    /// Its own address, if it has a network identity.
+    pub(crate) own_address: Option<Ipv4Addr>,
     /// Limits for the requests to it.
     pub(crate) limits: RequestLimits,
     pub(crate) rest: ScaleToZeroConfig,
 }
 
+/// A port of the instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum InboundPort {
+    Main,
+    /// An index of [`InboundConfig::ports`].
+    Named(usize),
+    /// A number that the manifest does not have.
+    Undeclared(u16),
+}
+
 impl InboundConfig {
-    /// The address and protocol of a port: 0 is the main one, and the named ones follow.
-    pub(crate) fn port(&self, index: usize) -> Option<(SocketAddr, Protocol)> {
-        let main = self.address?;
-        let Some(named) = index.checked_sub(1) else { return Some((main, self.protocol)) };
-        self.ports.get(named).map(|(_, named)| (SocketAddr::new(main.ip(), named.port), named.protocol))
+    /// The address and protocol of a port. An undeclared one on loopback stays private, as under Docker.
+    pub(crate) fn port(&self, port: InboundPort) -> Option<(SocketAddr, Protocol)> {
+        Some(match port {
+            InboundPort::Main => (self.address?, self.protocol),
+            InboundPort::Named(index) => {
+                let (_, named) = self.ports.get(index)?;
+                (SocketAddr::new(self.address?.ip(), named.port), named.protocol)
+            }
+            InboundPort::Undeclared(number) => {
+                ((self.network.as_ref().and(self.own_address)?, number).into(), Protocol::Tcp)
+            }
+        })
     }
+
+    /// The instance's network. With a network identity, its connections come from `source`.
+    pub(crate) fn network_from(&self, source: Ipv4Addr) -> Option<NetworkNamespace> {
+        let route = self.own_address.map(|destination| InboundRoute { source, destination });
+        self.network.clone().map(|network| network.with_route(route))
+    }
+}
+
+/// The address by which other instances know this one.
+pub(crate) fn mesh_address(state: &SidecarState) -> Ipv4Addr {
+    instance_address(&state.cluster, &state.region, &state.hostname)
+}
+
+/// The same, if its program has that address too.
+pub(crate) fn own_address(state: &SidecarState) -> Option<Ipv4Addr> {
+    state.network.as_ref().filter(|network| !network.own_hostname.is_empty()).map(|_| mesh_address(state))
 }
 
 /// Where the instance runs.
@@ -133,6 +170,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         revision: value(&state.revision)?,
         address: is_there.then(|| SocketAddr::new(loopback, port)),
         network,
+        own_address: own_address(state),
         limits,
     })
 }

@@ -3,6 +3,7 @@
 use crate::program::Program;
 use crate::project::{Project, Service};
 use atoll_manifest::Build;
+use atoll_manifest::VERSION;
 use atoll_model::{AppName, RegionName};
 use std::collections::BTreeMap;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
@@ -29,7 +30,7 @@ impl Project {
             services[name] = Item::Table(table);
             generate_secrets(&mut document, program);
         }
-        format!("manifest = 1\napp = \"{app}\"\n\n[regions]\n{regions}\n{document}")
+        format!("manifest = {VERSION}\napp = \"{app}\"\n\n[regions]\n{regions}\n{document}")
     }
 
     /// Gives the main program's build, variables and migrations to those services of an imported manifest that have no

@@ -106,6 +106,7 @@ pub(crate) struct ContainerSettings {
     pub(crate) args: Vec<String>,
     pub(crate) user: Option<String>,
     pub(crate) working_dir: Option<String>,
+    pub(crate) hostname: Option<String>,
     pub(crate) stop_signal: Option<String>,
     pub(crate) read_only: bool,
     pub(crate) init: Option<bool>,
@@ -160,6 +161,8 @@ pub(crate) struct Service {
     /// The fixed port on which it listened.
     pub(crate) port: Option<String>,
     pub(crate) further_ports: Vec<FurtherPort>,
+    /// Whether other services reach its HTTP port as TCP.
+    pub(crate) is_opaque: bool,
     pub(crate) public: bool,
     /// Paths of the app's domain that lead here, beside the whole of it.
     pub(crate) paths: Vec<String>,

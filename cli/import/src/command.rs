@@ -1,5 +1,7 @@
 //! Turns command lines of other platforms into `run`: a list of words in which `$NAME` is a variable and `$$` a dollar.
 
+use atoll_model::variable::is_variable;
+
 /// A command as a manifest's `run`, with the variables that were set in front of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Command {
@@ -64,12 +66,6 @@ pub(crate) fn of_arguments(line: &str) -> Command {
 pub(crate) fn assignment(word: &str) -> Option<(&str, &str)> {
     let (name, value) = word.split_once('=')?;
     is_variable(name).then_some((name, value))
-}
-
-/// Whether `name` is valid for an environment variable.
-pub(crate) fn is_variable(name: &str) -> bool {
-    let starts = name.bytes().next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_');
-    starts && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 #[derive(Debug, Default)]

@@ -6,11 +6,12 @@ mod ports;
 
 use crate::Options;
 use crate::app::{App, Check, Probe, Protocol, Service, Setting, Variable};
-use crate::command::{free_port, in_folder, is_variable, uses_port};
+use crate::command::{free_port, in_folder, uses_port};
 use crate::names::{ServiceNames, name_secrets};
 use crate::notes::{Notes, shortened};
 use crate::secrets::is_secret;
 use crate::tree::LocatedText;
+use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_environment_name};
 use atoll_model::{AppName, PathPattern, RegionName};
 use std::collections::HashSet;
 
@@ -185,8 +186,8 @@ fn clean(env: Vec<Variable>, notes: &mut Notes) -> Vec<Variable> {
     let mut seen = HashSet::new();
     let mut kept = Vec::new();
     for mut variable in env.into_iter().rev() {
-        if !is_variable(&variable.name) {
-            let what = "the name of a variable has letters, digits and `_`: it was left out";
+        if !is_environment_name(&variable.name) {
+            let what = format!("{ENVIRONMENT_NAME_RULE}: it was left out");
             notes.lost(variable.line, &variable.name, what);
             continue;
         }

@@ -5,6 +5,7 @@ mod container;
 use crate::app::{App, Check, FurtherPort, Probe, Protocol, Service, Setting, Variable};
 use crate::notes::{FILE_LINES, Note};
 use crate::{Options, amount, duration};
+use atoll_manifest::VERSION;
 use atoll_model::{AppName, Concurrency, RegionName, Scaling};
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -24,7 +25,7 @@ pub(crate) fn manifest(app: &App, name: &AppName, options: &Options<'_>, notes: 
     for note in notes.iter().filter(|note| note.to_do && !note.in_place) {
         text += &comment(&format!("TODO: {}: {} ({}).", note.keys(), note.what, lines_of(note)));
     }
-    let _ = write!(text, "manifest = 1\napp = \"{name}\"\n\n[regions]\n");
+    let _ = write!(text, "manifest = {VERSION}\napp = \"{name}\"\n\n[regions]\n");
     let scale = common_scale(&app.services);
     text += &regions(options.regions, &app.chosen_regions, scale);
     if !app.env.is_empty() {
@@ -249,7 +250,7 @@ fn of_check(check: &Check, table: &str) -> String {
 }
 
 fn setting(variable: &Variable) -> String {
-    let name = &variable.name;
+    let name = if variable.name.contains('.') { quoted(&variable.name) } else { variable.name.clone() };
     match &variable.value {
         Setting::Text(value) => {
             format!("{name} = {}\n", quoted(&atoll_model::VariableTemplate::literal(value).to_string()))

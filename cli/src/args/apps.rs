@@ -116,6 +116,13 @@ pub(crate) struct InitArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+pub(crate) struct ConvertArgs {
+    /// Path of the manifest
+    #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
+    pub file: PathBuf,
+}
+
+#[derive(Debug, Clone, Args)]
 pub(crate) struct LaunchArgs {
     #[command(flatten)]
     pub init: InitArgs,

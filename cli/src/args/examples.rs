@@ -90,6 +90,11 @@ Examples:
 `atoll launch --yes` does what `atoll init` and `atoll deploy` do. If the folder has an atoll.toml, it deploys
 that. docs/guides/apps/launch.md says what is detected.";
 
+pub(super) const CONVERT: &str = "\
+Examples:
+  atoll convert                       change ./atoll.toml; the next deploy applies it
+  atoll convert -f shop/atoll.toml    change another manifest";
+
 pub(super) const INIT: &str = "\
 Examples:
   atoll init                    name the app after this folder

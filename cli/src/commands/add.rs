@@ -133,7 +133,7 @@ fn check_names(
 }
 
 /// Replaces the file's content as a whole. Keeps its mode, and a link to it.
-fn replace(file: &Path, text: &str) -> std::io::Result<()> {
+pub(super) fn replace(file: &Path, text: &str) -> std::io::Result<()> {
     let file = file.canonicalize()?;
     write_atomic(&file, text.as_bytes(), atoll_os::files::mode(&file.metadata()?) & 0o777)
 }

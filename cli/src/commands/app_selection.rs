@@ -128,6 +128,7 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
             | ReleaseCommand::Abort(args),
         ) => AppOrService(&mut args.of),
 
+        Command::Convert(args) => Manifest(&args.file),
         Command::Add(args) => Manifest(&args.file),
         Command::Doctor(args) if !args.dev => Flag,
         Command::Exec(_)

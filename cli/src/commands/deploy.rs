@@ -4,6 +4,7 @@ mod compatibility;
 mod compose;
 mod preview;
 pub(super) mod source;
+mod unsafe_settings;
 
 use super::build::platform::BuildOptions;
 use super::plan::print_plan;
@@ -219,6 +220,7 @@ pub(super) fn read_manifest(file: &Path) -> Outcome<Manifest> {
     if !faults.is_empty() {
         return Err(invalid(&faults));
     }
+    unsafe_settings::note(&manifest);
     for warning in manifest.route_warnings() {
         out::note(&format!("warning: {}", out::harmless(&warning.to_string())));
     }

@@ -6,9 +6,10 @@ use super::error::Problems;
 use super::section::Section;
 use crate::keys;
 use atoll_model::SecretName;
-use atoll_model::build::{BuildRecipe, PATH_RULE, VARIABLE_RULE, is_inside, is_variable};
+use atoll_model::build::{BuildRecipe, PATH_RULE, VARIABLE_RULE, is_inside};
 use atoll_model::runtime::{Runtime, VersionRange};
 use atoll_model::spec::BuiltFiles;
+use atoll_model::variable::is_variable;
 use std::collections::BTreeMap;
 
 /// With one of these keys, the manifest describes the build. Without any, a Dockerfile does.

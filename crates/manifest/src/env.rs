@@ -4,11 +4,11 @@
 mod tests;
 
 use super::error::{Position, Problems};
-use super::expand::is_variable;
 use super::section::Section;
 use atoll_model::names::SecretName;
 use atoll_model::secret::SecretUse;
 use atoll_model::template::VariableTemplate;
+use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_environment_name};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -95,12 +95,8 @@ pub(super) fn read(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> En
     }
     for (key, at) in section.keys_with_spans() {
         let path = section.path_of(key);
-        if !is_variable(key) {
-            problems.add(
-                at,
-                &path,
-                "the name of a variable is letters, digits and `_`, and starts with no digit",
-            );
+        if !is_environment_name(key) {
+            problems.add(at, &path, ENVIRONMENT_NAME_RULE);
         } else if key == "PORT" || key.starts_with("ATOLL_") {
             problems.add(at, &path, format!("`{key}` is set by the platform for each instance"));
         } else if section.get(key).is_some_and(|value| value.get_ref().as_table().is_some()) {

@@ -1,5 +1,7 @@
 //! Finds the variables in a word of `run`: `$NAME`, `${NAME}` and `$$`.
 
+use atoll_model::variable::is_variable;
+
 /// Why a word can't be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VariableError {
@@ -52,12 +54,6 @@ pub fn variables_of(text: &str) -> Result<Vec<&str>, VariableError> {
         }
     }
     Ok(names)
-}
-
-/// Whether `name` is valid for an environment variable.
-pub(super) fn is_variable(name: &str) -> bool {
-    let starts = name.bytes().next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_');
-    starts && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 #[cfg(test)]

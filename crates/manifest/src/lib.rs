@@ -56,12 +56,16 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
+/// The newest version of the format, which new manifests get.
+pub const VERSION: u8 = 2;
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
 
 /// A manifest that passed all checks that need only its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
+    /// The version of its format, which chooses defaults.
+    pub version: u8,
     /// The app's name.
     pub app: AppName,
     /// The services, with the app's defaults, regions and environment filled in.
@@ -148,9 +152,10 @@ fn pasted_character(text: &str, at: usize) -> Option<String> {
 
 fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_>) -> Option<Manifest> {
     root.check_keys(keys::app::ROOT.names, problems);
-    check_version(root, problems);
+    let version = read_version(root, problems);
     let app = read_app(root, problems);
     let defaults = service::Defaults {
+        version,
         working_dir: working_dir(base_dir, problems),
         env: root.table("env", problems).map(|env| env::read(&env, problems)).unwrap_or_default(),
         regions: BTreeMap::new(),
@@ -258,6 +263,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
         host::read(root, &siblings, problems);
     let generated_secrets = secrets::read(root, &services, problems);
     Some(Manifest {
+        version,
         app: app?,
         services,
         files,
@@ -277,29 +283,20 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
     })
 }
 
-fn check_version(root: &Section<'_, '_>, problems: &mut Problems<'_>) {
-    match root.get("manifest") {
-        None => problems.add(
-            0..0,
-            "manifest",
-            "`manifest = 1` is missing: it says which version of the format this is",
-        ),
-        Some(value) => match value.get_ref() {
-            DeValue::Integer(number) if number.as_str() == "1" && number.radix() == 10 => {}
-            DeValue::Integer(number) => problems.add(
-                value.span(),
-                "manifest",
-                format!(
-                    "this version of atoll reads manifests of version 1, not {number}; write `manifest = 1`"
-                ),
-            ),
-            other => problems.add(
-                value.span(),
-                "manifest",
-                format!("expected the number 1, found {}", section::describe(other)),
+fn read_version(root: &Section<'_, '_>, problems: &mut Problems<'_>) -> u8 {
+    let value = root.get("manifest");
+    let problem = match value.map(|value| value.get_ref()) {
+        None => format!("`manifest = {VERSION}` is missing: it says which version of the format this is"),
+        Some(DeValue::Integer(number)) => match number.as_str().parse() {
+            Ok(version @ 1..=VERSION) if number.radix() == 10 => return version,
+            _ => format!(
+                "this version of atoll reads manifests up to version {VERSION}, not {number}; write `manifest = {VERSION}`"
             ),
         },
-    }
+        Some(other) => format!("expected a number such as {VERSION}, found {}", section::describe(other)),
+    };
+    problems.add(value.map_or(0..0, |value| value.span()), "manifest", problem);
+    VERSION
 }
 
 fn read_app(root: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<AppName> {

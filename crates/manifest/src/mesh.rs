@@ -69,7 +69,7 @@ pub(super) fn read_allow(
             let what = format!("`{to}` speaks tcp: a rule for it has neither `http` nor `grpc`");
             problems.add(at.clone(), &table.path_of("to"), what);
         }
-        if !spec.protocols().any(Protocol::accepts_connections) {
+        if !spec.network_identity && !spec.protocols().any(Protocol::accepts_connections) {
             let why = match spec.protocol {
                 Protocol::Udp => "it takes datagrams only",
                 _ => "its `port = false` says that it listens nowhere",

@@ -18,7 +18,7 @@ const SERVICE: KeyTable = KeyTable { names: &[], heading: "`[service.NAME]`", ro
 /// Each table, and the least manifest with a place for a line `@` of it. Lines of the same key as the one that is put
 /// there give way to it.
 const TABLES: &[(KeyTable, &str)] = &[
-    (keys::app::ROOT, "@\nmanifest = 1\napp = \"shop\"\n"),
+    (keys::app::ROOT, "@\nmanifest = 2\napp = \"shop\"\n"),
     (keys::app::REGION, "[regions.was]\n@\nmin = 1\n"),
     (keys::app::TRAFFIC, "[regions]\nfra = { min = 1 }\nwas = { min = 1 }\n[traffic]\n@\n"),
     (keys::app::TELEMETRY, "[telemetry]\n@\nendpoint = \"https://a.example\"\n"),
@@ -97,7 +97,7 @@ fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
     let place: String =
         place.lines().filter(is_of).map(|text| format!("{}\n", text.replace('@', line))).collect();
     let parts = [
-        ("manifest = 1", "manifest = 1\napp = \"shop\"\n"),
+        ("manifest = 2", "manifest = 2\napp = \"shop\"\n"),
         ("[regions", "[regions.fra]\nmin = 2\n"),
         ("[service.web]", "[service.web]\nrun = [\"./web\"]\n"),
         ("[service.api]", "[service.api]\nrun = [\"./api\"]\n"),
@@ -105,7 +105,7 @@ fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
     let at_top = if place.starts_with('[') { "" } else { place.as_str() };
     let others = parts
         .iter()
-        .filter(|(begins, _)| !(place.starts_with(begins) || at_top == place && *begins == "manifest = 1"));
+        .filter(|(begins, _)| !(place.starts_with(begins) || at_top == place && *begins == "manifest = 2"));
     let text: String = others.map(|(_, text)| *text).collect();
     let text = if at_top.is_empty() { format!("{text}{place}") } else { format!("{place}{text}") };
     schema_tests::try_other_values(&text, line);

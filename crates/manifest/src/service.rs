@@ -43,6 +43,7 @@ const GIVEN: &[&str] = &[
     "ATOLL_SITE",
     "ATOLL_INSTANCE",
     "ATOLL_HOSTNAME",
+    "ATOLL_ADDRESS",
     "ATOLL_REVISION",
 ];
 
@@ -54,6 +55,8 @@ const DRAIN_DEFAULT_MS: u64 = 30_000;
 /// The app's settings that apply to all of its services.
 #[derive(Debug, Clone)]
 pub(super) struct Defaults {
+    /// The manifest's version.
+    pub(super) version: u8,
     pub(super) working_dir: String,
     pub(super) env: Environment,
     pub(super) regions: BTreeMap<RegionName, Scale>,
@@ -92,7 +95,8 @@ pub(super) fn read(
     };
     let xds = table.boolean("xds", problems).unwrap_or(false);
     let volumes = image::read_volumes(table, problems);
-    let variables = |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port, xds };
+    let variables =
+        |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port, xds, dumps: false };
     let is_set = |name: &str| wrong_variable(&format!("${{{name}}}"), &variables(port)).is_none();
     env.check_references(table.path(), is_set, problems);
     let run = match table.get("run") {
@@ -107,7 +111,7 @@ pub(super) fn read(
     let scrub_command = table
         .get("scrub_command")
         .and_then(|_| read_run(table, "scrub_command", &variables(false), problems));
-    let backup = backup::read(table, &variables(port), problems);
+    let backup = backup::read(table, &Variables { dumps: true, ..variables(port) }, problems);
     let container = container::read(table, &variables(port), problems);
     let mut regions = read_regions(table, defaults, region_positions, problems);
     if schedule.is_some() {
@@ -155,6 +159,10 @@ pub(super) fn read(
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),
+        network_identity: table
+            .boolean("network_identity", problems)
+            .unwrap_or_else(|| defaults.version >= 2 && !external::is_external(table)),
+        hostname: table.string("hostname", problems).map(|(name, _)| name),
         protocol: if port { protocol? } else { Protocol::None },
         port: fixed_port,
         ports: ports::read(table, problems),
@@ -351,6 +359,8 @@ pub(super) struct Variables<'a> {
     volumes: &'a [Volume],
     /// Whether `PORT` is set.
     port: bool,
+    /// Whether the command is a backup's.
+    dumps: bool,
 }
 
 pub(super) fn read_run(
@@ -417,8 +427,10 @@ fn wrong_variable(text: &str, variables: &Variables<'_>) -> Option<String> {
     let called: Vec<String> = variables.calls.iter().map(CallTarget::variable).collect();
     let is_volume = |name: &str| variables.volumes.iter().any(|volume| volume.variable() == name);
     let is_set = |name: &str| {
-        let is_given =
-            GIVEN.contains(&name) || is_volume(name) || (variables.xds && name == "ATOLL_XDS_PORT");
+        let is_given = GIVEN.contains(&name)
+            || is_volume(name)
+            || (variables.xds && name == "ATOLL_XDS_PORT")
+            || (variables.dumps && name == "ATOLL_DUMP_DIR");
         is_given || variables.env.has(name) || called.iter().any(|url| url == name)
     };
     let unknown = names.into_iter().find(|name| !is_set(name))?;

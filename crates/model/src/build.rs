@@ -3,6 +3,7 @@
 use crate::names::SecretName;
 use crate::runtime::{Runtime, VersionRange};
 use crate::spec::{Bundle, Check};
+use crate::variable::is_variable;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -81,13 +82,6 @@ pub const VARIABLE_RULE: &str = "a variable's name has letters, digits and `_`";
 pub fn is_inside(path: &str) -> bool {
     !path.contains(|char: char| char.is_control() || ":*$\"\\".contains(char))
         && path.split('/').all(|part| !matches!(part, "" | "." | ".."))
-}
-
-/// Whether a shell can have a variable of this name.
-#[must_use]
-pub fn is_variable(name: &str) -> bool {
-    name.starts_with(|char: char| !char.is_ascii_digit())
-        && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_')
 }
 
 /// What control tells the host of a build.

@@ -209,6 +209,12 @@ pub struct ServiceSpec {
     /// The hosts on which its instances and jobs may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_selector: Option<crate::Selector>,
+    /// Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub network_identity: bool,
+    /// The hostname of its instances. Default: the service's name if it has volumes, or else the instance's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -321,6 +327,16 @@ pub struct ServiceSpec {
     pub telemetry: Option<Box<TelemetrySpec>>,
 }
 
+/// Whether the kernel takes the text as a hostname, and a resolver can look it up.
+#[must_use]
+pub fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        label.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    text.len() <= 63 && text.split('.').all(is_label)
+}
+
 impl ServiceSpec {
     /// COMPAT(3a0bc0ae): the fields of that release, which reach hosts in protobuf or not at all. Later ones travel as
     /// JSON, so this list never grows.
@@ -395,6 +411,12 @@ impl ServiceSpec {
     #[must_use]
     pub fn container_faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = self.container.faults();
+        if self.hostname.as_deref().is_some_and(|name| !is_hostname(name)) {
+            faults.push((
+                "hostname",
+                "expected up to 63 letters, digits, `-`, `_` and `.`, such as \"broker\"".to_owned(),
+            ));
+        }
         if let Some(stop_signal) = self.stop_signal.clone().filter(|_| self.image.is_none()) {
             faults.extend(
                 ContainerSpec { stop_signal: Some(stop_signal), ..ContainerSpec::default() }.faults(),
@@ -443,6 +465,17 @@ impl ServiceSpec {
                 self.host_selector.is_some() && (self.is_external() || self.site.is_some()),
                 "no host runs an external service or a static site",
             ),
+            (
+                "network_identity",
+                self.network_identity && (self.is_external() || self.site.is_some()),
+                "no host runs an external service or a static site",
+            ),
+            (
+                "hostname",
+                self.hostname.is_some() && !self.network_identity,
+                "it needs `network_identity`, which `manifest = 2` turns on",
+            ),
+            ("hostname", is_job && self.hostname.is_some(), job),
             ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
             (
                 "stop_signal",

@@ -5,11 +5,14 @@
 
 pub mod capture;
 mod helper;
+pub mod inbound;
 pub mod launcher;
 mod netlink;
+mod routes;
 
 use crate::Stat;
 use helper::Helper;
+use inbound::InboundRoute;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, netlink as families, socket_with};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -33,12 +36,14 @@ pub struct NetworkNamespace {
     file: Arc<File>,
     /// The namespace's device and inode.
     id: (u64, u64),
+    pid: u32,
     helper: Arc<Helper>,
+    route: Option<InboundRoute>,
 }
 
 impl PartialEq for NetworkNamespace {
     fn eq(&self, other: &Self) -> bool {
-        self.id == other.id
+        (self.id, self.route) == (other.id, other.route)
     }
 }
 
@@ -60,7 +65,15 @@ impl NetworkNamespace {
             id: (facts.dev(), facts.ino()),
             file: Arc::new(file),
             helper: Helper::of_process(pid, start_time),
+            pid,
+            route: None,
         })
+    }
+
+    /// Makes its connections take this route. The address that they are given is then only a fallback.
+    #[must_use]
+    pub fn with_route(self, route: Option<InboundRoute>) -> Self {
+        Self { route, ..self }
     }
 
     /// Makes a TCP socket in this network. It does not block.
@@ -71,11 +84,11 @@ impl NetworkNamespace {
         self.socket_of(if is_ipv6 { SocketKind::Tcp6 } else { SocketKind::Tcp4 })
     }
 
-    /// Leads all traffic that leaves this network to the returned sockets.
+    /// Leads all traffic that leaves this network to the returned sockets. `identity` is the instance's own address.
     ///
     /// # Errors
     /// When the namespace can't be entered, the kernel lacks something, or the sockets are open already.
-    pub fn capture(&self) -> io::Result<capture::CaptureSockets> {
+    pub fn capture(&self, identity: Option<Ipv4Addr>) -> io::Result<capture::CaptureSockets> {
         // Its rules would cut this machine off.
         let own = std::fs::metadata("/proc/self/ns/net")?;
         if self.id == (own.dev(), own.ino()) {
@@ -84,7 +97,7 @@ impl NetworkNamespace {
         // Each connection takes two descriptors here, and the usual soft limit is 1024.
         let files = getrlimit(Resource::Nofile);
         let _fewer = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).is_err();
-        capture::install(|kind| self.socket_of(kind))
+        capture::install(|kind| self.socket_of(kind), identity)
     }
 
     fn socket_of(&self, kind: SocketKind) -> io::Result<OwnedFd> {
@@ -117,6 +130,9 @@ impl NetworkNamespace {
     /// # Errors
     /// When the namespace can't be entered, or nobody accepts there.
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        if let Some(route) = self.route {
+            return Box::pin(route.connect(self, address)).await;
+        }
         let socket = self.socket(address.is_ipv6())?;
         TcpSocket::from_std_stream(socket.into()).connect(address).await
     }
@@ -157,6 +173,9 @@ pub async fn connect_udp(
     address: SocketAddr,
 ) -> io::Result<UdpSocket> {
     let socket = match network {
+        Some(network @ NetworkNamespace { route: Some(route), .. }) => {
+            return route.connect_udp(network, address).await;
+        }
         Some(network) => network.socket_of(SocketKind::Udp4)?,
         None => SocketKind::Udp4.make()?,
     };

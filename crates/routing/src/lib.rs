@@ -16,6 +16,7 @@ pub mod fields;
 pub mod guard;
 pub mod hashing;
 pub mod hosts;
+pub mod instance_address;
 pub mod limit;
 pub mod link;
 pub mod matcher;

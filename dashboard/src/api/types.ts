@@ -2879,6 +2879,8 @@ export type ServiceSpec = {
   gateway_selector?: Selector | null;
   /** The hosts on which its instances and jobs may run. */
   host_selector?: Selector | null;
+  /** The hostname of its instances. Default: the service's name if it has volumes, or else the instance's id. */
+  hostname?: string | null;
   /** The container image in which it runs. `run` then takes the place of the image's own command, if there is one. */
   image?: Image | null;
   /** The revision's labels. */
@@ -2889,6 +2891,8 @@ export type ServiceSpec = {
   listeners?: Listener[];
   /** How long the first new instance must have been healthy before old ones drain or the deploy ends, ms. Default: the platform's default. */
   min_healthy_ms?: number | null;
+  /** Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1. */
+  network_identity?: boolean;
   /** The port of a program without an image, for hosts that isolate instances. Default: the host picks one. */
   port?: number | null;
   /** Further ports, by their names. */

@@ -14,6 +14,7 @@ pub(crate) struct ImageConfig {
     user: Option<String>,
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
+    env: Option<Vec<String>>,
     exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
     healthcheck: Option<ImageHealthcheck>,
     /// Whether the engine stores it with the driver `vfs`.
@@ -35,6 +36,11 @@ impl ImageConfig {
                 config.healthcheck.or_else(|| Deserialize::deserialize(&own["Healthcheck"]).ok());
         }
         Ok(config)
+    }
+
+    /// Whether its `ENV` has the variable.
+    pub(crate) fn sets(&self, variable: &str) -> bool {
+        self.env.iter().flatten().any(|entry| entry.split('=').next() == Some(variable))
     }
 
     /// The port on which the service's program listens.

@@ -27,6 +27,7 @@ pub(super) fn creation(name: &str, request: &Value, first_id: u32) -> Value {
     let mut made = json!({
         "name": name,
         "image": request["Image"],
+        "hostname": request["Hostname"],
         "entrypoint": request["Entrypoint"],
         "env": environment,
         "labels": request["Labels"],

@@ -37,6 +37,8 @@ pub(crate) struct ContainerEnvironment {
     pub network: String,
     /// The name of the service.
     pub cluster: String,
+    /// `None`: the engine chooses one.
+    pub hostname: Option<String>,
     /// The control groups of its organization, if the host can make them.
     pub cgroups: Option<crate::cgroups::OrgCgroups>,
 }
@@ -141,6 +143,7 @@ pub(super) fn creation(
     limit(&mut host, spec.resources);
     Ok(json!({
         "Image": reference,
+        "Hostname": around.hostname,
         // An entrypoint drops the image's `CMD`, so that this is the whole command.
         "Entrypoint": command,
         "Env": environment,

@@ -6,6 +6,7 @@ use super::{FILES, INSTANCE_VARIABLE, Instance};
 use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
 use crate::expand::expand;
 use crate::family::kill_strays;
+use crate::network::identity::{self, NetworkIdentity};
 use crate::process::SavedProcess;
 use crate::process::first::FirstProcess;
 use crate::secrets;
@@ -49,6 +50,9 @@ pub(super) struct Plan {
     /// Where the sidecar has to listen before the program starts.
     ports: Vec<u32>,
     is_isolated: bool,
+    /// A container has it in any network.
+    hostname: Option<String>,
+    identity: Option<NetworkIdentity>,
 }
 
 /// A container that waits for its volumes.
@@ -91,6 +95,8 @@ impl Instance {
             status: self.sidecar.status.clone(),
             ports: self.listener_ports().map(u32::from).collect(),
             is_isolated: self.saved.is_isolated,
+            hostname: identity::hostname(&self.saved),
+            identity: self.context.network_identity(&self.saved),
         })
     }
 
@@ -214,7 +220,11 @@ impl Plan {
         let volumes = mounting.and_then(MountProgress::folder_id);
         let port = image.config.port(&self.spec);
         self.own.entry("PORT".to_owned()).and_modify(|value| *value = port.to_string());
-        let around = self.surroundings().await?;
+        let mut around = self.surroundings().await?;
+        let (variable, proxies) = NetworkIdentity::trusted_proxies();
+        if self.identity.is_some() && !image.config.sets(&variable) {
+            around.environment.entry(variable).or_insert(proxies);
+        }
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
         let running = self.context.running_services();
         let first_id = containers.first_user_id((&self.cluster, &self.spec, &image), running).await;
@@ -320,6 +330,14 @@ impl Plan {
             let source = source.map_err(|cause| format!("its resolv.conf can't be written: {cause}"))?;
             mounts.push(Mount { source, target: "/etc/resolv.conf".to_owned(), is_writable: false });
         }
+        if let Some(identity) = &self.identity {
+            let source = identity.write_hosts(&self.folder, &self.cluster.service);
+            let source = source.map_err(|cause| format!("its /etc/hosts can't be written: {cause}"))?;
+            // The app may bring its own.
+            if mounts.iter().all(|mount| mount.target != "/etc/hosts") {
+                mounts.push(Mount { source, target: "/etc/hosts".to_owned(), is_writable: false });
+            }
+        }
         let cgroups = self.context.runtime.sandboxes.cgroups.of_org(&self.cluster.org);
         let cgroups = tokio::task::spawn_blocking(move || cgroups.create().is_ok().then_some(cgroups)).await;
         Ok(ContainerEnvironment {
@@ -327,6 +345,7 @@ impl Plan {
             environment,
             mounts,
             cluster: self.cluster.to_string(),
+            hostname: self.hostname.clone(),
             network: if self.is_isolated { "none" } else { "" }.to_owned(),
         })
     }

@@ -8,6 +8,7 @@ use crate::disk::monitor::DiskMonitor;
 use crate::logs::{Janitor, LogFile, RetiredLogs};
 use crate::metrics::HostMetrics;
 use crate::moves::VolumeStreams;
+use crate::network::identity::NetworkIdentity;
 use crate::ports::Ports;
 use crate::process::Process;
 use crate::region::Region;
@@ -40,6 +41,10 @@ pub(crate) struct HostContext {
 }
 
 impl HostContext {
+    pub(crate) fn network_identity(&self, instance: &InstanceRecord) -> Option<NetworkIdentity> {
+        NetworkIdentity::of(instance, &self.location.region, self.runtime.sandboxes.uses_vms())
+    }
+
     pub(crate) fn folder_of(&self, instance: &InstanceId) -> PathBuf {
         instances_dir(&self.storage.data_dir).join(instance.as_str())
     }

@@ -8,6 +8,7 @@ use crate::check::Target;
 use crate::container::over_memory;
 use crate::disk::DiskPressure;
 use crate::family::{ProcessFamily, end_strays, kill_strays};
+use crate::network::identity::NetworkIdentity;
 use crate::network::write_resolv_conf;
 use crate::process::first::FirstProcess;
 use crate::process::{ExitInfo, Process};
@@ -20,6 +21,7 @@ use atoll_model::{ClusterName, Protocol, Resources};
 use atoll_process::clock;
 use atoll_wire::record::exit::StartFailure;
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -46,8 +48,15 @@ pub(super) struct ProgramState {
 
 impl ProgramState {
     /// `process` is the one that was adopted, if any.
-    pub(super) fn new(saved: &InstanceRecord, process: Option<Process>) -> Self {
-        let container = FirstProcess::new(saved.container.clone());
+    pub(super) fn new(
+        context: &super::HostContext,
+        saved: &InstanceRecord,
+        process: Option<Process>,
+    ) -> Self {
+        let container = FirstProcess::new(
+            saved.container.clone(),
+            context.network_identity(saved).map(|identity| identity.address),
+        );
         let target = process.as_ref().map(|process| {
             let family = ProcessFamily::new(process.pid(), INSTANCE_VARIABLE, saved.instance.as_str());
             target(saved, family, &container).reached_at(saved.ip)
@@ -121,7 +130,7 @@ impl Instance {
                 }
             };
         }
-        if !self.saved.spec.ports.is_empty() && self.context.runtime.sandboxes.kind() == "vm" {
+        if !self.saved.spec.ports.is_empty() && self.context.runtime.sandboxes.uses_vms() {
             return Err("a microVM has one port: remove `ports`, or run it in a container".to_owned());
         }
         let environment = self.environment();
@@ -134,8 +143,8 @@ impl Instance {
             .reporting
             .janitor
             .relay_program()
-            .filter(|_| self.context.runtime.sandboxes.kind() != "vm");
-        let network = self.network_launcher();
+            .filter(|_| !self.context.runtime.sandboxes.uses_vms());
+        let (network, identity) = (self.network_launcher(), self.context.network_identity(&self.saved));
         let (own_folder, app) = (self.folder.clone(), self.saved.cluster.app.clone());
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
@@ -155,7 +164,11 @@ impl Instance {
             let program = PathBuf::from(command.get_program());
             let (mut input, mut launcher) = (Stdio::null(), None);
             if let Some(network) = network {
-                let pair = write_resolv_conf(&own_folder, &app).and_then(|_| UnixStream::pair());
+                let pair = write_resolv_conf(&own_folder, &app)
+                    .and_then(|_| {
+                        identity.iter().try_for_each(|identity| identity.write_hostname(&own_folder))
+                    })
+                    .and_then(|()| UnixStream::pair());
                 let (ours, theirs) = pair.map_err(|cause| format!("its network can't be set up: {cause}"))?;
                 (command, input, launcher) =
                     (network.create(&command), OwnedFd::from(theirs).into(), Some(ours));
@@ -198,6 +211,7 @@ impl Instance {
             instance: saved.instance.clone(),
             folder: self.folder.clone(),
             working_dir: self.working_dir(),
+            has_bundle: saved.spec.bundle.is_some(),
             temporary: self.ephemeral_storage().temporary(),
             program: saved.spec.run.first().map(PathBuf::from).filter(|program| program.is_absolute()),
             volumes: saved
@@ -239,6 +253,8 @@ impl Instance {
             environment.insert("HOME".to_owned(), self.working_dir().display().to_string());
             environment.insert("TMPDIR".to_owned(), "/tmp".to_owned());
         }
+        environment
+            .extend(self.context.network_identity(&self.saved).map(|_| NetworkIdentity::trusted_proxies()));
         environment.extend(self.saved.spec.env.clone());
         environment.extend(self.inputs.secrets.clone());
         environment.extend(self.template_values());
@@ -267,6 +283,13 @@ impl Instance {
             ("ATOLL_SITE", context.location.site.to_string()),
             (INSTANCE_VARIABLE, saved.instance.to_string()),
             ("ATOLL_HOSTNAME", hostname),
+            (
+                "ATOLL_ADDRESS",
+                context
+                    .network_identity(saved)
+                    .map_or(Ipv4Addr::LOCALHOST, |identity| identity.address)
+                    .to_string(),
+            ),
             ("ATOLL_REVISION", saved.revision.clone()),
         ];
         environment.extend(own.map(|(name, value)| (name.to_owned(), value)));

@@ -60,9 +60,20 @@ impl Instance {
                     .to_owned(),
             );
         }
+        let has_identity = self.context.network_identity(&self.saved).is_some();
+        if self.saved.spec.network_identity && !has_identity {
+            let cause = if self.saved.is_isolated {
+                "it runs in a microVM"
+            } else {
+                "its host has no private networks"
+            };
+            warnings.push(format!(
+                "it has no address of its own, and visitors and callers look local, because {cause}. `network_identity = false` accepts that"
+            ));
+        }
         let is_public = self.sidecar.state.borrow().policy.as_ref().is_some_and(|policy| policy.public);
         let only_ipv6 = self.program.target.as_ref().is_some_and(|target| target.ip().is_ipv6());
-        if is_public && only_ipv6 && self.saved.spec.protocol == Protocol::Tcp {
+        if is_public && only_ipv6 && !has_identity && self.saved.spec.protocol == Protocol::Tcp {
             warnings.push(
                 "it listens only on ::1, where connections from the edges' ports are refused, since they would look \
                  local: let it listen on 127.0.0.1"

@@ -67,6 +67,11 @@ impl SidecarHandle {
                 output_file: folder.join(super::output::FILE).display().to_string(),
                 // The operator has said that containers have no way out.
                 open_egress: saved.spec.image.is_none() || context.config.container_network.is_none(),
+                own_hostname: context
+                    .network_identity(saved)
+                    .map(|identity| identity.hostname)
+                    .unwrap_or_default(),
+                is_job: saved.is_job,
             }),
             ..SidecarState::default()
         });

@@ -4,23 +4,28 @@ use super::SavedProcess;
 use atoll_process::NetworkNamespace;
 use atoll_wire::sidecar;
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The first process of an instance's container, which has its network. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FirstProcess(Arc<Mutex<(Option<SavedProcess>, Option<NetworkNamespace>)>>);
+pub(crate) struct FirstProcess {
+    state: Arc<Mutex<(Option<SavedProcess>, Option<NetworkNamespace>)>>,
+    /// The instance's address, if it has a network identity.
+    pub address: Option<Ipv4Addr>,
+}
 
 impl FirstProcess {
-    pub(crate) fn new(known: Option<SavedProcess>) -> Self {
-        Self(Arc::new(Mutex::new((known, None))))
+    pub(crate) fn new(known: Option<SavedProcess>, address: Option<Ipv4Addr>) -> Self {
+        Self { state: Arc::new(Mutex::new((known, None))), address }
     }
 
     pub(crate) fn set(&self, process: Option<SavedProcess>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (process, None);
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = (process, None);
     }
 
     pub(crate) fn get(&self) -> Option<SavedProcess> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
     /// What the sidecar is told about it.
@@ -34,7 +39,7 @@ impl FirstProcess {
 
     /// The container's network. It stays open until there is another process.
     pub(crate) fn network(&self) -> io::Result<NetworkNamespace> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(network) = &known.1 {
             return Ok(network.clone());
         }

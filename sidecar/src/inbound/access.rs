@@ -1,6 +1,6 @@
 //! Identifies the caller of a request and checks its permission.
 
-use crate::state::InboundConfig;
+use crate::state::{InboundConfig, InboundPort};
 use atoll_identity::{PeerIdentity, SpiffeId, SpiffeKind};
 use atoll_model::{ClusterName, Protocol, Reason, Role};
 use atoll_proxy::http::headers;
@@ -30,7 +30,7 @@ pub(super) enum DenyCause {
     Cluster,
     /// The service does not speak what the request carries.
     Protocol,
-    /// The instance has no port of that name.
+    /// The instance has no such port.
     Port,
     /// The policy does not allow the request.
     Policy(DenyReason),
@@ -52,20 +52,20 @@ impl fmt::Display for DenyCause {
             Self::Caller => f.write_str("the gateway does not name one caller"),
             Self::Cluster => f.write_str("it is for another service"),
             Self::Protocol => f.write_str("it is not what the service speaks (bytes, datagrams or HTTP)"),
-            Self::Port => f.write_str("the instance has no port of that name"),
+            Self::Port => f.write_str("the instance has no such port"),
             Self::Policy(refused) => refused.fmt(f),
         }
     }
 }
 
 /// Checks a request. When the decision depended on the path, the original path is kept only if its normalized form has
-/// the same segments. Returns the port as in [`InboundConfig::port`], too.
+/// the same segments.
 pub(super) fn authorize_request(
     head: &mut request::Parts,
     peer: Option<&PeerIdentity>,
     own_id: &SpiffeId,
     serving: &InboundConfig,
-) -> Result<(Source, PayloadKind, usize), DenyCause> {
+) -> Result<(Source, PayloadKind, InboundPort), DenyCause> {
     let source = source(&head.headers, peer.ok_or(DenyCause::Peer)?, own_id, serving)?;
     let ClusterName { org, app, service } = &serving.cluster;
     let own = [org.as_str(), app.as_str(), service.as_str()];
@@ -74,11 +74,12 @@ pub(super) fn authorize_request(
     }
     let carried = PayloadKind::by(head);
     let (port, protocol) = match head.headers.get(headers::PORT) {
-        None => (0, serving.protocol),
-        Some(asked) => {
-            let named = (1..).zip(&serving.ports).find(|(_, (name, _))| name.as_str() == asked);
-            named.map(|(index, (_, named))| (index, named.protocol)).ok_or(DenyCause::Port)?
-        }
+        None => (InboundPort::Main, serving.protocol),
+        Some(asked) => asked
+            .to_str()
+            .ok()
+            .and_then(|asked| further_port(asked, &source, serving))
+            .ok_or(DenyCause::Port)?,
     };
     let suits = match carried {
         PayloadKind::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
@@ -114,6 +115,16 @@ pub(super) fn authorize_request(
         head.uri = with_path(&head.uri, path.as_str()).ok_or(DenyCause::Policy(DenyReason::AmbiguousPath))?;
     }
     Ok((source, carried, port))
+}
+
+/// Finds a port by its name. With a network identity, the app's own services can also give any number.
+fn further_port(asked: &str, source: &Source, serving: &InboundConfig) -> Option<(InboundPort, Protocol)> {
+    if let Some(index) = serving.ports.iter().position(|(name, _)| name.as_str() == asked) {
+        return Some((InboundPort::Named(index), serving.ports[index].1.protocol));
+    }
+    let is_sibling = matches!(source, Source::Service(caller) if caller.app == serving.cluster.app);
+    let number = asked.parse().ok().filter(|_| is_sibling && serving.own_address.is_some())?;
+    Some((InboundPort::Undeclared(number), Protocol::Tcp))
 }
 
 /// What a request carries.

@@ -1,9 +1,10 @@
-//! Carries the outbound traffic of an instance whose network has only `lo`: DNS, TCP and UDP.
+//! Carries the outbound traffic of an instance with a network of its own: DNS, TCP and UDP.
 
 mod addresses;
 mod bodies;
 mod connections;
 mod flows;
+mod identity;
 mod packet;
 mod resolver;
 
@@ -11,14 +12,16 @@ use super::http::Caller;
 use super::names::MeshName;
 use addresses::{AddressBook, Target};
 use atoll_process::NetworkNamespace;
-use atoll_process::network::capture::{RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
+use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::listen::ConnectionCap;
 use atoll_proxy::net::workers::spawn_task;
+use atoll_routing::instance_address::is_instance_address;
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
+use identity::NetworkIdentity;
 use std::cell::RefCell;
 use std::io;
-use std::net::{SocketAddrV4, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::rc::Rc;
 use tokio::task::AbortHandle;
 use tracing::{debug, error};
@@ -50,6 +53,7 @@ struct CapturedNetwork {
     caller: Rc<Caller>,
     limits: Rc<ServerLimits>,
     own_name: Option<MeshName>,
+    identity: Option<NetworkIdentity>,
     addresses: RefCell<AddressBook>,
     connections: ConnectionCap,
     queries: ConnectionCap,
@@ -84,7 +88,9 @@ impl Capture {
         let selector = format!("{}.{}", state.hostname, state.region).parse().ok();
         let own_name = selector.map(|selector| MeshName::from(self.caller.own.clone()).with(selector));
         let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
-        if let Err(cause) = namespace.and_then(|namespace| self.start(&namespace, own_name, addresses)) {
+        if let Err(cause) = namespace
+            .and_then(|namespace| self.start(&namespace, own_name, NetworkIdentity::of(state), addresses))
+        {
             error!(pid = first.pid, %cause, "the instance's network can't be set up");
             self.error = Some(cause.to_string());
         }
@@ -94,13 +100,15 @@ impl Capture {
         &mut self,
         namespace: &NetworkNamespace,
         own_name: Option<MeshName>,
+        identity: Option<NetworkIdentity>,
         addresses: AddressBook,
     ) -> io::Result<()> {
-        let sockets = namespace.capture()?;
+        let sockets = namespace.capture(identity.as_ref().map(|identity| identity.address))?;
         let network = Rc::new(CapturedNetwork {
             caller: Rc::clone(&self.caller),
             limits: Rc::clone(&self.limits),
             own_name,
+            identity,
             addresses: RefCell::new(addresses),
             connections: ConnectionCap::new(CONNECTIONS_MAX),
             queries: ConnectionCap::new(QUERIES_MAX),
@@ -125,8 +133,23 @@ impl Capture {
 }
 
 impl CapturedNetwork {
+    /// Learns which instance has an address that the program knows from a peer. Returns false if it leads nowhere.
+    async fn locate(&self, address: Ipv4Addr) -> bool {
+        if !is_instance_address(address) || self.addresses.borrow().target(address).is_some() {
+            return true;
+        }
+        let Some(_permit) = self.queries.admit(&self.caller.metrics) else { return false };
+        match Box::pin(self.caller.mesh.find_instance(&self.caller.own, &address.to_string())).await {
+            Some(name) => self.addresses.borrow_mut().address(Target::Service(name)) == Some(address),
+            // COMPAT(3a0bc0ae): there, it is an address outside the platform.
+            None => self.identity.is_none(),
+        }
+    }
+
     fn destination(&self, address: SocketAddrV4) -> OriginalDestination {
-        if address.port() == DNS_PORT && [RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS].contains(address.ip()) {
+        if address.port() == DNS_PORT
+            && [RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS, DOCKER_RESOLVER_ADDRESS].contains(address.ip())
+        {
             return OriginalDestination::Resolver;
         }
         let named = self.addresses.borrow().target(*address.ip()).cloned();

@@ -22,7 +22,7 @@ pub(crate) async fn service_of(caller: &Caller, stream: &TcpStream) -> Option<Se
     }
     let (target, _) = timeout(HEAD_TIMEOUT, peek_target(stream)).await.ok()??;
     let (host, port) = target.rsplit_once(':')?;
-    caller.mesh.lookup_port(caller.mesh_name(host)?, port.parse().ok()?).await
+    caller.mesh.lookup_port(caller.mesh_name(host)?, port.parse().ok()?, Protocol::Tcp).await
 }
 
 /// Answers the CONNECT, and carries a byte stream to its end. For a service that speaks HTTP, returns the connection

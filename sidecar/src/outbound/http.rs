@@ -18,7 +18,7 @@ use atoll_proxy::{AttemptCounter, Body, Exchange, Handler, ProxyMetrics, Upstrea
 use egress::Egress;
 use http::header::{HOST, HeaderMap};
 use http::{Method, Response, StatusCode};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Instant;
 use tracing::warn;
@@ -29,6 +29,8 @@ pub(crate) struct Caller {
     pub(crate) mesh: SharedMesh,
     /// Service of the instance.
     pub(crate) own: ClusterName,
+    /// The value of [`headers::CALLER_ADDRESS`].
+    pub(crate) address: OnceCell<http::HeaderValue>,
     /// Limits concurrent calls, and with them the memory of their bodies.
     pub(crate) admissions: Admissions,
     pub(crate) metrics: ProxyMetrics,
@@ -78,6 +80,13 @@ pub(super) fn not_internal(fields: &HeaderMap) -> Response<Body> {
 }
 
 impl Caller {
+    /// Tells the called instance where the call comes from.
+    pub(super) fn announce(&self, fields: &mut HeaderMap) {
+        if let Some(address) = self.address.get() {
+            fields.insert(headers::CALLER_ADDRESS, address.clone());
+        }
+    }
+
     /// The mesh name that the instance means by a host, if any. Clouds have names under `.internal` too, so `egress`
     /// can claim all but `SERVICE.APP.internal`.
     pub(crate) fn mesh_name(&self, host: &str) -> Option<MeshName> {
@@ -110,6 +119,7 @@ impl Caller {
         let span = self.telemetry.trace(SpanKind::Client, &mut exchange);
         let (mut head, body) = exchange.request.into_parts();
         ensure_trace(&mut head.headers);
+        self.announce(&mut head.headers);
         Upgrade::announce(&head.extensions, &mut head.headers);
         let called = self.mesh.called(cluster);
         let outgoing = UpstreamRequest::new(head, body, called.to.clone(), exchange.interim).with_revisions();

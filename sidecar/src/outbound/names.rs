@@ -1,9 +1,11 @@
 //! Names within the mesh: `[[HOSTNAME.]REGION.]SERVICE.APP.internal`.
 
-use atoll_model::{ClusterName, InstanceSelector, PortName};
+use atoll_model::{ClusterName, InstanceSelector};
 use atoll_proxy::http::headers::{self, set};
+use atoll_routing::instance_address::instance_address;
 use http::HeaderMap;
 use std::fmt;
+use std::net::Ipv4Addr;
 
 /// A service, its instances in one region, or one of those.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -16,8 +18,8 @@ pub(crate) struct MeshName {
 #[derive(Debug, Clone)]
 pub(crate) struct CallTarget {
     pub(crate) name: MeshName,
-    /// `None`: the main port.
-    pub(crate) port: Option<PortName>,
+    /// The name of a port, or the number of an undeclared one; `None`: the main port.
+    pub(crate) port: Option<String>,
 }
 
 impl MeshName {
@@ -38,6 +40,12 @@ impl MeshName {
     /// The same service with another selector.
     pub(crate) fn with(&self, selector: InstanceSelector) -> Self {
         Self { cluster: self.cluster.clone(), selector: Some(selector) }
+    }
+
+    /// The address of the instance, if it names a single one.
+    pub(crate) fn instance_address(&self) -> Option<Ipv4Addr> {
+        let InstanceSelector { region, hostname } = self.selector.as_ref()?;
+        Some(instance_address(&self.cluster.to_string(), region.as_str(), hostname.as_ref()?))
     }
 
     /// Tells the gateway about the selector.

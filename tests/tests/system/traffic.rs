@@ -18,6 +18,7 @@ pub(crate) mod http3;
 pub(crate) mod isolated_networks;
 pub(crate) mod limits;
 mod network_conditions;
+mod network_identity;
 pub(crate) mod overload;
 pub(crate) mod ports;
 mod region_loss;

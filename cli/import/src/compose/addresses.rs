@@ -48,6 +48,10 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
         let mut dependencies = drafts.iter().flat_map(|draft| &draft.dependencies);
         let is_needed = dependencies.any(|dependency| dependency.name == name && !dependency.waits_for_end);
         listen(&mut drafts[at], is_named, is_needed, notes);
+        // Databases call nobody.
+        if drafts.iter().enumerate().any(|(other, draft)| other != at && ports::of_store(draft).is_none()) {
+            ports::keep_opaque(&mut drafts[at]);
+        }
     }
     for draft in drafts.iter() {
         if drafts.iter().any(|other| other.networks.is_disjoint(&draft.networks)) {

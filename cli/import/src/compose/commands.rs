@@ -4,10 +4,11 @@
 use super::secret_table::{SecretTable, is_marker};
 use super::{Draft, images};
 use crate::app::{Probe, Setting, Variable};
-use crate::command::{is_variable, literal};
+use crate::command::literal;
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 use crate::{ImportError, dockerfile};
+use atoll_model::variable::is_variable;
 
 pub(super) fn read(fields: &mut Fields, draft: &mut Draft) -> Result<(), ImportError> {
     draft.service.run_line = fields.line;

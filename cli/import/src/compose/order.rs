@@ -92,24 +92,30 @@ pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
     order.into_iter().map(|at| drafts[at].service.name.clone()).collect()
 }
 
-/// Lists dependencies under `calls`. Names resolve without that, and a call sets `$NAME_URL`, which a program would take
-/// for its database's URL. So a service that does not speak HTTP is listed only for a release command, which then waits
-/// for it.
+/// Lists what a release command needs under `calls`, so that it waits for that. Names resolve without it, and a call
+/// sets `$NAME_URL`, which the image may have set too.
 pub(super) fn add_calls(drafts: &mut [Draft], notes: &mut Notes) {
     for at in 0..drafts.len() {
         let (draft, mut calls) = (&drafts[at], Vec::new());
         let (line, key) = (draft.service.line, draft.key_of("depends_on"));
         for callee in needs(drafts, draft).filter(|needed| *needed != at).map(|needed| &drafts[needed]) {
-            let (name, is_http) = (&callee.service.name, callee.service.protocol == Protocol::Http);
+            let name = &callee.service.name;
             let is_awaited = draft.release_needs.iter().any(|needed| needed == callee.name_in_source());
             let is_callable = callee.service.listens && callee.service.protocol != Protocol::Udp;
-            if !is_callable || !(is_http || is_awaited) || calls.contains(name) {
+            if !is_callable || !is_awaited || calls.contains(name) {
                 continue;
             }
             let variable = format!("{}_URL", name.to_uppercase().replace('-', "_"));
             if draft.service.env.iter().all(|own| own.name != variable) {
                 calls.push(name.clone());
-            } else if is_awaited && !notes.is_deploy() {
+                notes.assumed(
+                    line,
+                    &key,
+                    format!(
+                        "its release command waits for `{name}`, which sets `{variable}` over the image's"
+                    ),
+                );
+            } else if !notes.is_deploy() {
                 let what = format!(
                     "`{variable}` is set, so `calls` can't list `{name}`: before the first deploy, run `atoll deploy \
                      --service {name}`, which the release command needs"

@@ -10,8 +10,8 @@ const NOT_HTTP: &[u16] = &[
     21, 22, 23, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1025, 1521, 1883, 1935, 2222, 5005,
     5044, 5222, 5900, 6380, 7777, 8443, 8883, 9229, 25565, 25575, 27015, 50051,
 ];
-/// Maximum number of ports that are taken from a range: one more than a service can have, so that the rest gets a note.
-const RANGE_MAX: usize = atoll_model::spec::port::PORTS_MAX + 2;
+/// Maximum number of ports that are taken from a range: as many as a manifest can name.
+const RANGE_MAX: usize = atoll_model::spec::port::PORTS_MAX + 1;
 
 /// A port of the container.
 #[derive(Debug, Clone, Copy)]
@@ -133,4 +133,10 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
         };
         notes.lost(port.line, &key, format!("only the app's services can reach this port: {fix}"));
     }
+}
+
+/// The edges must take a published port for HTTP. Other services get a byte stream, unless a URL shows what it speaks.
+pub(super) fn keep_opaque(draft: &mut Draft) {
+    let service = &mut draft.service;
+    service.is_opaque = service.protocol == Protocol::Http && !draft.gets_http;
 }

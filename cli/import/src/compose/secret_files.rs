@@ -3,10 +3,10 @@
 use super::project::{Content, Project};
 use super::{Draft, keys, volumes};
 use crate::app::{Setting, Variable};
-use crate::command::is_variable;
 use crate::folder::join;
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
+use atoll_model::variable::is_environment_name;
 
 /// Where both Compose and Atoll put secrets.
 const FOLDER: &str = "/run/secrets";
@@ -76,7 +76,7 @@ fn secret(grant: &Grant, draft: &mut Draft, project: &mut Project<'_>, notes: &m
     // Atoll names the file after its variable, so a variable of the file's name keeps the path.
     let name = path.strip_prefix(FOLDER).and_then(|rest| rest.strip_prefix('/')).unwrap_or_default();
     let env = &mut draft.service.env;
-    if is_variable(name) && env.iter().all(|variable| variable.name != name) {
+    if is_environment_name(name) && env.iter().all(|variable| variable.name != name) {
         return env.push(Variable { name: name.to_owned(), line: *line, value: file });
     }
     let pointer = Setting::Text(path.clone());
@@ -85,7 +85,9 @@ fn secret(grant: &Grant, draft: &mut Draft, project: &mut Project<'_>, notes: &m
         0 => notes.todo(
             *line,
             &key,
-            format!("no secret can be at `{path}`: use a `target` of letters, digits and `_`"),
+            format!(
+                "no secret can be at `{path}`: use a `target` in {FOLDER} that is not a variable's name too"
+            ),
         ),
         _ => notes.lost(
             *line,

@@ -6,12 +6,12 @@ use super::{
     Draft, build, commands, dotenv, health, images, keys, order, ports, resources, secret_files, volumes,
 };
 use crate::app::{Service, Setting, Variable};
-use crate::command::is_variable;
 use crate::duration::parse_ms;
 use crate::folder::join;
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
 use crate::{ImportError, PathKind, names};
+use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_environment_name};
 
 /// The capabilities that a container has.
 const CAPABILITIES: [&str; 10] = [
@@ -158,10 +158,8 @@ fn set(
         Some(_) if env.len() >= VARIABLES_MAX => {
             return Err(ImportError::new(line, "the service has too many variables"));
         }
-        // Programs such as Elasticsearch take their settings from these.
-        Some(_) if !is_variable(&name) => {
-            let what =
-                format!("a variable's name has only letters, digits and `_`: set `{name}` in another way");
+        Some(_) if !is_environment_name(&name) => {
+            let what = format!("{ENVIRONMENT_NAME_RULE}: set `{name}` in another way");
             notes.todo(line, &key, what);
         }
         Some(value) => env.push(Variable { name, line, value: Setting::Text(value) }),
@@ -191,7 +189,16 @@ fn process(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
 
 /// The networks that a service is in, and its further names there.
 fn network(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
-    draft.hosts.extend(["container_name", "hostname"].into_iter().filter_map(|key| fields.text(key)));
+    draft.hosts.extend(fields.text("container_name"));
+    if let Some(hostname) = fields.text("hostname").filter(|hostname| !hostname.text.is_empty()) {
+        match atoll_model::spec::is_hostname(&hostname.text) {
+            true => draft.service.settings.hostname = Some(hostname.text.clone()),
+            false => {
+                notes.todo(hostname.line, &draft.key_of("hostname"), "it is no valid hostname: correct it")
+            }
+        }
+        draft.hosts.push(hostname);
+    }
     let networks = fields.table("networks", notes);
     let path = networks.path.clone();
     for entry in networks.into_entries() {

@@ -176,7 +176,11 @@ services:
     let web = service(&manifest, "web");
     assert_eq!((&*web.env["A"], &*web.env["B"], &web.container.user), ("1", "2", &None));
     assert_eq!(
-        (args(&manifest, "web"), web.fixed_port(), web.ports.len()),
+        (
+            args(&manifest, "web"),
+            web.fixed_port(),
+            web.ports.values().filter(|named| named.port != 81).count()
+        ),
         (vec!["b".to_owned()], Some(81), 0)
     );
     assert_eq!(web.container.mounts[0].source, "common/a.conf");
@@ -249,7 +253,7 @@ secrets: { db_pw: { file: pw.txt }, db-key: { environment: KEY } }
     let (manifest, import) = deployed(text, &[("pw.txt", "one\n"), ("$KEY", "two")]);
     let db = service(&manifest, "db");
     assert!(
-        db.secrets["db_pw"].file && db.secrets["B_FILE"].file && db.env["A_FILE"] == "/run/secrets/db_pw"
+        db.secrets["db_pw"].file && db.secrets["db-key"].file && db.env["A_FILE"] == "/run/secrets/db_pw"
     );
     assert_eq!(import.secrets.0.values().collect::<Vec<_>>(), ["two", "one\n"]);
 }
@@ -279,7 +283,7 @@ fn what_an_app_can_t_do_without_stops_a_deploy() {
         ("image: a, volumes: ['.:/app']", "whole folder"),
         ("image: a, env_file: none.env", "is missing"),
         ("image: a, environment: ['A=${A:?}']", "is required"),
-        ("image: a, environment: [discovery.type=single-node]", "`discovery.type`"),
+        ("image: a, environment: [a/b=c]", "`a/b`"),
         ("image: a, secrets: [none]", "has no value"),
         ("image: 'a:${TAG}'", "no image's name"),
         ("image: traefik", "proxy"),
@@ -291,4 +295,21 @@ fn what_an_app_can_t_do_without_stops_a_deploy() {
         let (_, import) = deployed(&text, &[("index.js", "")]);
         assert!(matches!(to_do(&import)[..], [only] if only.contains(words)), "{keys}: {:#?}", import.notes);
     }
+}
+
+#[test]
+fn services_meet_as_under_compose() {
+    let text = "services:
+  web: { image: a, hostname: front, depends_on: [php, api], environment: { a.b: c, BACKEND: 'http://api:81' } }
+  php: { image: b, ports: ['9000:9000'] }
+  api: { image: c, ports: ['81:81'] }
+";
+    let (manifest, _) = deployed(text, &[]);
+    let [web, php, api] = ["web", "php", "api"].map(|name| service(&manifest, name));
+    assert_eq!((web.hostname.as_deref(), &*web.env["a.b"], web.calls.len()), (Some("front"), "c", 0));
+    assert_eq!(
+        Vec::from_iter(php.ports.values().map(|named| (named.port, named.protocol.as_str()))),
+        [(9000, "tcp")]
+    );
+    assert!(php.public && php.network_identity && api.ports.is_empty());
 }

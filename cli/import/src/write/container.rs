@@ -22,6 +22,7 @@ pub(super) fn keys(service: &Service, options: &Options<'_>) -> String {
     let texts = [
         ("user", &settings.user),
         ("working_dir", &settings.working_dir),
+        ("hostname", &settings.hostname),
         ("stop_signal", &settings.stop_signal),
     ];
     for (key, value) in texts {

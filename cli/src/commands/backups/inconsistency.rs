@@ -15,7 +15,7 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
     {
         note(backup);
         out::note(
-            "  a database needs a dump from `backup.before`, and `backup.exclude` leaves out temporary files; for others, \
+            "  a dump from `backup.before` is consistent, and `backup.exclude` leaves out the files in use; for others, \
              choose a quiet time with `backup.schedule`",
         );
     }

@@ -5,9 +5,10 @@ use super::{KeyTable, key_table};
 pub(crate) const ROOT: KeyTable = key_table! {
     "The app";
     "manifest" {
-        example: "manifest = 1",
+        example: "manifest = 2",
         default: "required",
-        text: "The version of this format",
+        text: "The version of this format, 1 or 2. With 2, services have a [network \
+            identity](../guides/traffic/private-networks.md#network-identity)",
     }
     "app" {
         example: r#"app = "shop""#,

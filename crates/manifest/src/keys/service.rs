@@ -403,7 +403,7 @@ pub(crate) const BACKUP: KeyTable = key_table! {
         text: "How many backups are kept; 365 at most",
     }
     "before" {
-        example: r#"before = ["pg_dump", "shop", "-f", "$VOLUME_DATA/dump.sql"]"#,
+        example: r#"before = ["pg_dump", "shop", "-f", "$ATOLL_DUMP_DIR/dump.sql"]"#,
         default: "none",
         text: "A command that runs beside the instance first. If it fails, so does the backup",
     }

@@ -31,7 +31,7 @@ pub(super) fn of(path: &str, row: &Row, section: impl Fn(&str) -> Value) -> Opti
         return Some(choice(&Vec::from_iter(quoted)));
     }
     Some(match path {
-        "manifest" => json!({ "type": "integer", "enum": [1] }),
+        "manifest" => json!({ "type": "integer", "enum": Vec::from_iter(1..=crate::VERSION) }),
         "regions" | "service.regions" => map(section("[regions]")),
         "service" => map(section("[service.NAME]")),
         "service.build" => either(string(), section("[service.NAME.build]")),

@@ -383,6 +383,25 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             is_used: |spec| spec.program_disk_bytes().is_some(),
         }],
     }
+    "network_identity" {
+        example: "network_identity = false",
+        default: "on with `manifest = 2`",
+        text: "Whether each instance has [a hostname and an address](../guides/traffic/private-networks.md#network-identity), \
+            and sees those of its callers. Without it, visitors and callers come from 127.0.0.1",
+        restarts: fields!(network_identity),
+        needs: &[Requirement {
+            feature: Feature("network-identity"),
+            scope: Scope::DataPlane,
+            field: "network_identity",
+            is_used: |spec| spec.network_identity,
+        }],
+    }
+    "hostname" {
+        example: r#"hostname = "broker""#,
+        default: "the service's name if it has a volume, or else the instance's id",
+        text: "The hostname of its instances. It needs `network_identity`",
+        restarts: fields!(hostname),
+    }
     "host_selector" {
         example: r#"host_selector = "disk = nvme""#,
         default: "any host",

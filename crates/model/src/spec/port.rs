@@ -59,11 +59,16 @@ impl ServiceSpec {
     fn number_faults(&self, main: u16) -> Vec<(Option<&PortName>, String)> {
         let fault = |(at, (name, named)): (usize, (_, &NamedPort))| {
             let number = named.port;
+            // Other services then get a byte stream, where the edges speak HTTP.
+            let is_opaque_alias =
+                self.network_identity && self.protocol.is_http() && named.protocol == Protocol::Tcp;
             let why = match self.ports.iter().take(at).find(|(_, other)| other.port == number) {
                 // Port 1 is the sidecar's.
                 _ if number < 2 => "expected a port from 2 to 65535".to_owned(),
                 _ if named.protocol == Protocol::None => "a port needs a protocol".to_owned(),
-                _ if number == main => format!("{number} is the service's `port` already"),
+                _ if number == main && !is_opaque_alias => {
+                    format!("{number} is the service's `port` already")
+                }
                 Some((other, _)) => format!("{number} is the port `{other}` already"),
                 None => return None,
             };

@@ -1,24 +1,27 @@
-//! Sets up a network namespace that has only `lo`, so that all its outbound traffic arrives at sockets that another
-//! process holds.
+//! Sets up a network namespace without a link to others, so that all its outbound traffic arrives at sockets that
+//! another process holds.
 //!
 //! Every IPv4 address is routed to `lo`. Datagrams go to one socket by TPROXY. The SYN of a connection is dropped, and
 //! copied to a netlink socket: its holder sends it again with a mark once the destination has accepted, and only then
 //! does TPROXY lead it to the listener. So `connect` succeeds only where it would without a proxy.
 
-use super::SocketKind;
-use super::netlink::{attribute, be32, message, nested, request, text};
-use rustix::net::{AddressFamily, bind, listen};
+use super::netlink::{ACKED, APPEND, CREATE, IPV4, attribute, be32, message, nested, request, text};
+use super::{SocketKind, routes};
+use rustix::net::{bind, listen};
 use socket2::SockRef;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 
-/// The instance's own address. Without one beside 127.0.0.1, `getaddrinfo` with `AI_ADDRCONFIG` finds nothing.
-pub const INSTANCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
+/// The address of an instance without a network identity. Without one beside 127.0.0.1, `getaddrinfo` with
+/// `AI_ADDRCONFIG` finds nothing.
+const SHARED_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 /// The name server in the instance's `resolv.conf`.
 pub const RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 2);
 /// systemd-resolved's address. When it replaces `resolv.conf`, the kernel removes the instance's mount of that file.
 pub const STUB_RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+/// Docker's name server, which configurations of nginx name.
+pub const DOCKER_RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Where TPROXY delivers. No program can bind this port on all addresses, so it is one that none uses.
 const CAPTURE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 1);
 /// Marks a SYN that may reach the listener.
@@ -27,14 +30,8 @@ const BACKLOG: i32 = 4096;
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 /// Enough for the headers of IP and TCP with all their options.
 const SYN_BYTES: u32 = 128;
-const LOOPBACK_INDEX: u32 = 1;
 const TABLE: &str = "atoll";
 const CHAIN: &str = "capture";
-/// `NLM_F_REQUEST | NLM_F_ACK`, and the same with `NLM_F_CREATE` and `NLM_F_REPLACE` or `NLM_F_APPEND`.
-const ACKED: u16 = 0x5;
-const REPLACE: u16 = 0x505;
-const APPEND: u16 = 0xc05;
-const CREATE: u16 = 0x405;
 
 /// The sockets at which a namespace's outbound traffic arrives. None of them blocks.
 #[derive(Debug)]
@@ -49,13 +46,18 @@ pub struct CaptureSockets {
     pub injector: OwnedFd,
 }
 
-/// Sets the namespace up in which `socket` makes sockets. It may have been set up before.
-pub(super) fn install(socket: impl Fn(SocketKind) -> io::Result<OwnedFd>) -> io::Result<CaptureSockets> {
+/// Sets the namespace up in which `socket` makes sockets. It may have been set up before. `identity` is the
+/// instance's own address, if it has one.
+pub(super) fn install(
+    socket: impl Fn(SocketKind) -> io::Result<OwnedFd>,
+    identity: Option<Ipv4Addr>,
+) -> io::Result<CaptureSockets> {
     let step =
         |what: &'static str| move |cause: io::Error| io::Error::new(cause.kind(), format!("{what}: {cause}"));
-    request(&socket(SocketKind::Route)?, &routes(), 3).map_err(step("its routes"))?;
+    routes::install(&socket(SocketKind::Route)?, identity.unwrap_or(SHARED_ADDRESS), identity.is_some())
+        .map_err(step("its routes"))?;
     let syn_log = socket(SocketKind::Netfilter)?;
-    let (batch, count) = rules();
+    let (batch, count) = rules(identity);
     request(&syn_log, &batch, count)
         .map_err(step("its nftables rules, which need nft_tproxy and nft_log"))?;
     request(&syn_log, &subscription(), 1).map_err(step("nfnetlink_log"))?;
@@ -106,21 +108,6 @@ pub fn logged_packets(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     attributes.filter(|(kind, _)| *kind == NFULA_PAYLOAD).map(|(_, packet)| packet)
 }
 
-fn family() -> u8 {
-    u8::try_from(AddressFamily::INET.as_raw()).unwrap_or_default()
-}
-
-/// `ip link set lo up; ip address replace 198.18.0.1/32 dev lo; ip route replace local default dev lo src 198.18.0.1`
-fn routes() -> Vec<u8> {
-    let (index, up, own) = (LOOPBACK_INDEX.to_ne_bytes(), 1_u32.to_ne_bytes(), INSTANCE_ADDRESS.octets());
-    let link = [[0; 4], index, up, up].concat();
-    let address = [&[family(), 32, 0, 0][..], &index, &attribute(2, &own), &attribute(1, &own)].concat();
-    // The main table, a static route, the scope of the host, the type `local`.
-    let route = [family(), 0, 0, 0, 254, 4, 254, 2, 0, 0, 0, 0];
-    let route = [&route[..], &attribute(4, &index), &attribute(7, &own)].concat();
-    [message(16, ACKED, &link), message(20, REPLACE, &address), message(24, REPLACE, &route)].concat()
-}
-
 /// Asks for the packets of log group 0, each at once.
 fn subscription() -> Vec<u8> {
     let mode = [&SYN_BYTES.to_be_bytes()[..], &[2, 0]].concat();
@@ -135,13 +122,13 @@ fn subscription() -> Vec<u8> {
 /// chain capture {
 ///     type filter hook prerouting priority mangle; policy drop
 ///     meta l4proto tcp tcp flags & (syn | ack) != syn accept
-///     ip daddr 127.0.0.0/8 ip daddr != 127.0.0.53 accept
-///     ip daddr 198.18.0.1 accept
+///     ip daddr 127.0.0.0/8 ip daddr != { 127.0.0.53, 127.0.0.11 } accept
+///     ip daddr OWN_ADDRESS accept
 ///     meta l4proto tcp meta mark 0 log group 0 drop
 ///     tproxy to 127.0.0.54:1 accept
 /// }
 /// ```
-fn rules() -> (Vec<u8>, usize) {
+fn rules(identity: Option<Ipv4Addr>) -> (Vec<u8>, usize) {
     let expression = |name: &str, parts: &[Vec<u8>]| nested(1, &[text(1, name), nested(2, parts)]);
     let data = |kind, value: &[u8]| nested(kind, &[attribute(1, value)]);
     let compare = |op, value: &[u8]| expression("cmp", &[be32(1, 1), be32(2, op), data(3, value)]);
@@ -163,19 +150,20 @@ fn rules() -> (Vec<u8>, usize) {
             equals(&[127]),
             destination(4),
             differs(&STUB_RESOLVER_ADDRESS.octets()),
+            identity.map(|_| differs(&DOCKER_RESOLVER_ADDRESS.octets())).unwrap_or_default(),
             accept.clone(),
         ],
-        vec![destination(4), equals(&INSTANCE_ADDRESS.octets()), accept.clone()],
+        vec![destination(4), equals(&identity.unwrap_or(SHARED_ADDRESS).octets()), accept.clone()],
         vec![is_tcp, meta(3), equals(&[0; 4]), expression("log", &[attribute(1, &[0, 0])]), drop],
         vec![
             load(1, &CAPTURE.ip().octets()),
             load(2, &CAPTURE.port().to_be_bytes()),
-            expression("tproxy", &[be32(1, family().into()), be32(2, 1), be32(3, 2)]),
+            expression("tproxy", &[be32(1, IPV4.into()), be32(2, 1), be32(3, 2)]),
             accept,
         ],
     ];
     let command = |kind: u16, flags, parts: &[Vec<u8>]| {
-        message(10 << 8 | kind, flags, &[vec![family(), 0, 0, 0], text(1, TABLE), parts.concat()].concat())
+        message(10 << 8 | kind, flags, &[vec![IPV4, 0, 0, 0], text(1, TABLE), parts.concat()].concat())
     };
     let hook = nested(4, &[be32(1, 0), attribute(2, &(-150_i32).to_be_bytes())]);
     // Only a table that exists can be deleted.

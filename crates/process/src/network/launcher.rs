@@ -24,6 +24,8 @@ pub const CREATE: &str = "create-network";
 pub const JOIN: &str = "join-network";
 /// `probe-network RESOLV_CONF` tries all that an isolated instance needs.
 pub const PROBE: &str = "probe-network";
+/// The file beside `RESOLV_CONF` with the command's hostname, if it gets one.
+pub const HOSTNAME_FILE: &str = "hostname";
 
 /// Through these sockets, the C library would resolve names in the host's network.
 const RESOLVER_SOCKETS: [&str; 2] = ["/run/nscd/socket", "/run/systemd/resolve/io.systemd.Resolve"];
@@ -42,7 +44,7 @@ pub fn run_if_asked() -> Option<ExitCode> {
             joined.and_then(|()| Err(context(&program.to_string_lossy(), next_command(program, rest).exec())))
         }
         (PROBE, [resolv_conf]) => {
-            create(resolv_conf.as_ref()).and_then(|()| capture::install(SocketKind::make)).map(drop)
+            create(resolv_conf.as_ref()).and_then(|()| capture::install(SocketKind::make, None)).map(drop)
         }
         (helper::ARGUMENT, [_, pid, _, start_time]) => {
             let (pid, start_time) = process(pid, start_time)?;
@@ -100,7 +102,21 @@ fn use_resolver(resolv_conf: &Path) -> io::Result<()> {
         }
         Ok(())
     };
-    replace().map_err(|cause| context("cannot mount /etc/resolv.conf", cause))
+    replace().map_err(|cause| context("cannot mount /etc/resolv.conf", cause))?;
+    set_hostname(&resolv_conf.with_file_name(HOSTNAME_FILE))
+}
+
+fn set_hostname(file: &Path) -> io::Result<()> {
+    let name = match fs::read(file) {
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(()),
+        name => name?,
+    };
+    let set = || -> io::Result<()> {
+        unshare(CloneFlags::CLONE_NEWUTS)?;
+        Ok(rustix::system::sethostname(&name)?)
+    };
+    let advice = "cannot set the hostname. The host's systemd unit may be outdated: its operator can repeat `atoll setup`";
+    set().map_err(|cause| context(advice, cause))
 }
 
 fn context(what: &str, cause: io::Error) -> io::Error {

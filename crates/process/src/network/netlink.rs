@@ -5,6 +5,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 const HEADER_BYTES: usize = 16;
+/// `NLM_F_REQUEST | NLM_F_ACK`, and the same with `NLM_F_CREATE` and `NLM_F_REPLACE` or `NLM_F_APPEND`.
+pub(super) const ACKED: u16 = 0x5;
+pub(super) const CREATE: u16 = 0x405;
+pub(super) const REPLACE: u16 = 0x505;
+pub(super) const APPEND: u16 = 0xc05;
+/// `AF_INET` and `AF_INET6`.
+pub(super) const IPV4: u8 = 2;
+pub(super) const IPV6: u8 = 10;
 const NESTED: u16 = 0x8000;
 const ERROR: u16 = 2;
 

@@ -248,9 +248,7 @@ async fn connect_from(
         Some(network) => TcpSocket::from_std_stream(network.socket(false)?.into()),
         None => TcpSocket::new_v4()?,
     };
-    // Lets `connect` choose the port. One that `bind` chooses is lost to all other connections, also in TIME_WAIT.
-    nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
-    socket.bind((source, 0).into())?;
+    atoll_process::network::inbound::bind_source(&socket, source.into())?;
     socket.connect(address).await
 }
 

@@ -103,6 +103,10 @@ pub const PORT: HeaderName = HeaderName::from_static("atoll-port");
 pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");
 /// To a gateway, in place of [`CLUSTER`]: asks about that cluster. The response's content is a `ServiceLookup`.
 pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
+/// Beside [`LOOKUP`]: searches the organization for the instance with this address or id.
+pub const LOOKUP_INSTANCE: HeaderName = HeaderName::from_static("atoll-lookup-instance");
+/// The address of the calling instance. It authorizes nothing.
+pub const CALLER_ADDRESS: HeaderName = HeaderName::from_static("atoll-caller-address");
 /// How busy the instance says it is, in percent.
 pub const UTILIZATION: HeaderName = HeaderName::from_static("atoll-utilization");
 /// The `traceparent` for the next hop. A gateway does not read the client's fields.

@@ -119,6 +119,12 @@ pub struct IsolatedNetwork {
     /// Without `egress`, public addresses are allowed.
     #[prost(bool, tag = "3")]
     pub open_egress: bool,
+    /// The hostname that the program sees; empty: it has no network identity.
+    #[prost(string, tag = "4")]
+    pub own_hostname: ::prost::alloc::string::String,
+    /// The name of its service does not stand for a job.
+    #[prost(bool, tag = "5")]
+    pub is_job: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
@@ -219,6 +225,9 @@ pub struct ServiceLookup {
     /// Only if a region is asked about: its instances, as `hostname` in `Endpoint`.
     #[prost(string, repeated, tag = "6")]
     pub hostnames: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in a search for an instance: its full name. Without one, `regions` has the other regions to ask.
+    #[prost(string, tag = "7")]
+    pub instance: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {

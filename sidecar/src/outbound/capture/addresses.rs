@@ -12,7 +12,7 @@ use tracing::warn;
 
 /// Most names. Beyond that, the oldest names of external hosts and of single instances are forgotten.
 const NAMES_MAX: usize = 4096;
-/// Addresses are from 198.19.0.0/16, which RFC 2544 keeps off the internet.
+/// Those of all but single instances are from 198.19.0.0/16, which RFC 2544 keeps off the internet.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
 
 /// What an address leads to.
@@ -69,7 +69,8 @@ impl AddressBook {
         // Some programs take addresses that end in 0 or 255 for networks.
         let is_free =
             |address: &Ipv4Addr| !matches!(address.octets()[3], 0 | 255) && self.target(*address).is_none();
-        let address = (0..=0xffff).map(nth).find(is_free)?;
+        let of_instance = if let Target::Service(name) = &target { name.instance_address() } else { None };
+        let address = of_instance.into_iter().chain((0..=0xffff).map(nth)).find(is_free)?;
         let file = OpenOptions::new().append(true).create(true).open(&self.file);
         self.saved(file.and_then(|mut file| file.write_all(line(address, &target).as_bytes())));
         self.insert(address, target);

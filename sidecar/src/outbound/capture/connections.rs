@@ -114,10 +114,13 @@ async fn open(
     activity: &Activity,
 ) -> Result<Upstream, LocalReply> {
     let (caller, port) = (&network.caller, syn.destination.port());
+    if !network.locate(*syn.destination.ip()).await {
+        return Err(LocalReply { hop: Hop::Sidecar, reason: Reason::NoInstance, sent: false });
+    }
     match network.destination(syn.destination) {
         OriginalDestination::Resolver => Ok(Upstream::Resolver),
         OriginalDestination::Target(Target::Service(name)) => {
-            match caller.mesh.lookup_port(name.clone(), port).await {
+            match caller.mesh.lookup_port(name.clone(), port, Protocol::Tcp).await {
                 Some(ServicePort { target, protocol: Protocol::Tcp, .. }) => {
                     let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;
                     Ok(Upstream::Stream(EgressConnection { up: None, down }))

@@ -13,7 +13,7 @@ use atoll_stats::connections::LinkProtocol;
 use http_body_util::BodyExt as _;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) async fn serve(network: Rc<CapturedNetwork>, socket: UdpSocket) {
         if !flows.borrow().contains_key(&key) {
             match network.destination(destination) {
                 OriginalDestination::Resolver => answer(&network, key, datagram.to_vec()),
-                OriginalDestination::Target(target) => begin(&network, &flows, key, target),
+                OriginalDestination::Target(_) => begin(&network, &flows, key),
             }
         }
         if let Some(Flow { queue, activity, .. }) = flows.borrow().get(&key) {
@@ -75,7 +75,7 @@ fn answer(network: &Rc<CapturedNetwork>, (client, server): FlowKey, query: Vec<u
     });
 }
 
-fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target: Target) {
+fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey) {
     let ((source, destination), caller) = (key, &network.caller);
     let mut table = flows.borrow_mut();
     if table.len() >= FLOWS_MAX
@@ -88,7 +88,7 @@ fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target:
     let (network, flows, activity) = (Rc::clone(network), Rc::clone(flows), shared_activity.clone());
     let task = spawn_task("captured flow", &caller.metrics, async move {
         let replies = async {
-            let Some(mut down) = open(&network, &target, destination.port(), up).await else {
+            let Some(mut down) = open(&network, destination, up).await else {
                 return network.inject(&packet::port_unreachable(source, destination));
             };
             let mut datagrams = Datagrams::default();
@@ -110,11 +110,13 @@ fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target:
 }
 
 /// Sends the datagrams of `up`, and returns the replies.
-async fn open(network: &CapturedNetwork, target: &Target, port: u16, up: Body) -> Option<Body> {
-    let caller = &network.caller;
-    let host = match target {
+async fn open(network: &CapturedNetwork, destination: SocketAddrV4, up: Body) -> Option<Body> {
+    let (caller, port) = (&network.caller, destination.port());
+    network.locate(*destination.ip()).await.then_some(())?;
+    let OriginalDestination::Target(target) = network.destination(destination) else { return None };
+    let host = match &target {
         Target::Service(name) => {
-            let found = caller.mesh.lookup_port(name.clone(), port).await?;
+            let found = caller.mesh.lookup_port(name.clone(), port, Protocol::Udp).await?;
             return tcp::open(caller, &found.target, Protocol::Udp, up).await.ok();
         }
         Target::Host(host) => host,

@@ -4,10 +4,10 @@ use super::addresses::Target;
 use super::{CapturedNetwork, DNS_PORT};
 use crate::outbound::http::egress::{NamePolicy, resolve};
 use crate::outbound::names::MeshName;
-use atoll_model::Reason;
+use atoll_model::{InstanceId, Reason};
 use atoll_stats::connections::LinkProtocol;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::rdata::{PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 const TTL_S: u32 = 30;
 /// Instances come and go, unlike virtual addresses.
-const SRV_TTL_S: u32 = 2;
+const INSTANCES_TTL_S: u32 = 2;
 /// For a response without EDNS (RFC 1035).
 const UDP_BYTES_MAX: usize = 512;
 /// For each of the host's name servers. Clients wait five seconds.
@@ -37,8 +37,10 @@ pub(super) enum Transport {
 enum Resolution {
     /// With a virtual address, or without records for other types.
     Virtual(Target),
-    /// The instance's own name, to which programs bind.
-    Loopback,
+    /// With the addresses of a name of the instance itself, to which programs bind.
+    Own(Vec<Ipv4Addr>),
+    /// With PTR records.
+    Names(Vec<String>),
     /// With an SRV record for each instance, and their port.
     Instances(Vec<MeshName>, u16),
     Empty(ResponseCode),
@@ -76,15 +78,24 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
     response.metadata.response_code = match resolution {
         Resolution::Instances(names, port) => {
             let names = names.iter().filter_map(|name| Name::from_ascii(format!("{name}.")).ok());
-            response.add_answers(names.map(|name| record(SRV_TTL_S, RData::SRV(SRV::new(0, 1, port, name)))));
+            response.add_answers(
+                names.map(|name| record(INSTANCES_TTL_S, RData::SRV(SRV::new(0, 1, port, name)))),
+            );
             ResponseCode::NoError
         }
-        Resolution::Virtual(_) | Resolution::Loopback if question.query_type() != RecordType::A => {
+        Resolution::Virtual(_) | Resolution::Own(_) if question.query_type() != RecordType::A => {
             ResponseCode::NoError
         }
-        Resolution::Loopback => {
-            response.add_answer(record(TTL_S, RData::A(Ipv4Addr::LOCALHOST.into())));
+        Resolution::Own(addresses) => {
+            response.add_answers(
+                addresses.into_iter().map(|address| record(INSTANCES_TTL_S, RData::A(address.into()))),
+            );
             ResponseCode::NoError
+        }
+        Resolution::Names(names) => {
+            let names = names.iter().filter_map(|name| Name::from_ascii(format!("{name}.")).ok());
+            response.add_answers(names.map(|name| record(TTL_S, RData::PTR(PTR(name)))));
+            if response.answers.is_empty() { ResponseCode::NXDomain } else { ResponseCode::NoError }
         }
         Resolution::Virtual(target) => match network.addresses.borrow_mut().address(target) {
             Some(address) => {
@@ -113,6 +124,16 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
 async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Option<Resolution> {
     let (caller, missing) = (&network.caller, Resolution::Empty(ResponseCode::NXDomain));
     let own = &caller.own;
+    if let Some(identity) = &network.identity {
+        let resolution = match kind {
+            RecordType::SRV => None,
+            RecordType::PTR => identity.reverse_names(network, name).map(Resolution::Names),
+            _ => identity.addresses(network, name, kind == RecordType::A).await.map(Resolution::Own),
+        };
+        if resolution.is_some() {
+            return resolution;
+        }
+    }
     let policy = caller.egress.borrow().name_policy(name);
     if let Some(mesh_name) = caller.mesh_name(name) {
         let (host, name) = (name, mesh_name);
@@ -121,7 +142,9 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
                 let found = caller.mesh.instances(&name).await;
                 found.map(|found| found.map(|(names, port)| Resolution::Instances(names, port)))
             }
-            _ if Some(&name) == network.own_name.as_ref() => return Some(Resolution::Loopback),
+            _ if Some(&name) == network.own_name.as_ref() => {
+                return Some(Resolution::Own(vec![Ipv4Addr::LOCALHOST]));
+            }
             _ => {
                 let found = caller.mesh.lookup(&name).await;
                 found.map(|found| found.map(|_| Resolution::Virtual(Target::Service(name.clone()))))
@@ -129,6 +152,13 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
         };
         match found {
             Ok(Some(resolution)) => return Some(resolution),
+            // The hostname of a peer without volumes.
+            Ok(None)
+                if name.selector.is_none() && name.cluster.service.as_str().parse::<InstanceId>().is_ok() =>
+            {
+                let peer = caller.mesh.find_instance(own, name.cluster.service.as_str()).await;
+                return Some(peer.map_or(missing, |peer| Resolution::Virtual(Target::Service(peer))));
+            }
             Ok(None) if name.cluster.app == own.app => return Some(missing),
             // Clouds have names of this form too.
             Ok(None) => {}

@@ -2,7 +2,7 @@
 
 use super::Mesh;
 use crate::outbound::names::{CallTarget, MeshName};
-use atoll_model::{Hop, InstanceSelector, Protocol, Reason};
+use atoll_model::{ClusterName, Hop, InstanceSelector, Protocol, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{AttemptCounter, Body, ClusterRules, Destination, Downstream, UpstreamRequest};
@@ -11,6 +11,7 @@ use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
 use atoll_wire::record::NamedPort;
 use atoll_wire::sidecar::ServiceLookup;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::Request;
 use http_body_util::BodyExt as _;
 use std::rc::Rc;
@@ -65,7 +66,7 @@ impl ServiceStatus {
         let ServicePorts { protocol, main, named } = &*self.ports;
         let is_main = *main == 0 || *main == u32::from(number) || (protocol.is_http() && number == 80);
         let (port, protocol) = match named.iter().find(|named| named.port == u32::from(number)) {
-            Some(named) => named.read().ok().map(|(name, named)| (Some(name), named.protocol))?,
+            Some(named) => named.read().ok().map(|(name, named)| (Some(name.to_string()), named.protocol))?,
             None => is_main.then_some((None, *protocol))?,
         };
         Some(ServicePort { target: CallTarget { name, port }, protocol, is_open: self.is_healthy })
@@ -93,9 +94,23 @@ impl Mesh {
         found.or_else(|reply| near.map(Some).ok_or(reply))
     }
 
-    /// Finds what is at a port of a name; `None` also if nobody can tell.
-    pub(crate) async fn lookup_port(&self, name: MeshName, port: u16) -> Option<ServicePort> {
-        let mut found = self.lookup(&name).await.ok()??.port(name, port)?;
+    /// Finds what is at a port of a name, for `transport` TCP or UDP; `None` also if nobody can tell. The instance decides
+    /// about a port that its manifest does not declare.
+    pub(crate) async fn lookup_port(
+        &self,
+        name: MeshName,
+        port: u16,
+        transport: Protocol,
+    ) -> Option<ServicePort> {
+        let status = self.lookup(&name).await.ok()??;
+        let suits = |found: &ServicePort| match transport {
+            Protocol::Udp => matches!(found.protocol, Protocol::Tcp | Protocol::Udp),
+            _ => found.protocol.accepts_connections(),
+        };
+        let Some(mut found) = status.port(name.clone(), port).filter(suits) else {
+            let target = CallTarget { name, port: Some(port.to_string()) };
+            return Some(ServicePort { target, protocol: transport, is_open: status.is_healthy });
+        };
         if found.protocol.is_http() && !found.is_open {
             found.is_open = Box::pin(self.listens(&found.target)).await;
         }
@@ -166,13 +181,38 @@ impl Mesh {
         Ok(Some((names, u16::try_from(said.port).ok().filter(|port| *port != 0).unwrap_or(80))))
     }
 
+    /// Finds the instance with an address or an id, in any region and app of the organization of `own`.
+    pub(crate) async fn find_instance(&self, own: &ClusterName, key: &str) -> Option<MeshName> {
+        let name = MeshName::from(own.clone());
+        let near = self.send_lookup(&name, Some(key)).await.ok()?;
+        let in_region = async |region: &String| {
+            let lookup = self.send_lookup(&name.with(region.parse().ok()?), Some(key)).await.ok()?;
+            MeshName::parse(&lookup.instance, own)
+        };
+        let mut searches = FuturesUnordered::from_iter(near.regions.iter().map(in_region));
+        let mut found = MeshName::parse(&near.instance, own);
+        while found.is_none() {
+            found = searches.next().await?;
+        }
+        found
+    }
+
     async fn ask_gateway(&self, name: &MeshName) -> Result<ServiceLookup, LocalReply> {
+        self.send_lookup(name, None).await
+    }
+
+    async fn send_lookup(
+        &self,
+        name: &MeshName,
+        instance: Option<&str>,
+    ) -> Result<ServiceLookup, LocalReply> {
         let lost = LocalReply { hop: Hop::Sidecar, reason: Reason::TunnelLost, sent: false };
         let request = Request::get("/")
             .header("host", name.to_string())
             .header(headers::LOOKUP, name.cluster.to_string());
         let (mut head, body) = request.body(Body::empty()).map_err(|_| lost)?.into_parts();
         name.announce(&mut head.headers);
+        instance.into_iter().for_each(|key| headers::set(&mut head.headers, headers::LOOKUP_INSTANCE, key));
         let to = Arc::new(Destination::new(name.cluster.clone(), ClusterRules::default()));
         let outgoing = UpstreamRequest::new(head, body, to, Downstream::default());
         let asking = async {

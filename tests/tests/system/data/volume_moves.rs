@@ -248,3 +248,30 @@ fn a_backup_needs_the_whole_dump() {
         assert!(failure.contains("has ended meanwhile"), "{failure}");
     });
 }
+
+#[test]
+fn the_folder_of_a_dump_is_in_the_backup_and_never_stays_in_the_volume() {
+    require!("basics");
+    let dump = "cd $ATOLL_DUMP_DIR; mkdir tables; echo row >tables/a; [ -f $MARKS/quick ] || { fallocate -l 30M tables/b; sleep 600; }";
+    let ledger = Ledger::start(
+        &["cdg"],
+        &format!("size = '20MiB'\n[service.web.backup]\nbefore = ['sh', '-ec', '{dump}']"),
+    );
+    let atoll = ledger.platform.atoll();
+    let has_dump = || {
+        let files =
+            atoll.run(&["exec", "ledger/web", "--", "sh", "-c", "find $VOLUME_DATA"]).expect_code(0).stdout;
+        files.contains("atoll-dump/tables/a")
+    };
+    ledger.mark("quick", true);
+    let _fits = atoll.run(&["backups", "create", "ledger/web"]).expect_code(0);
+    assert!(!has_dump());
+    let backups = atoll.run(&["backups", "ledger", "-o", "json"]).json();
+    let _restored = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+    assert!(has_dump());
+
+    ledger.mark("quick", false);
+    let failure = atoll.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
+    assert!(failure.contains("was removed") && !has_dump(), "{failure}");
+    assert!(atoll.run(&["status", "ledger"]).stderr.contains("its last backup failed"));
+}

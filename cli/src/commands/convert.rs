@@ -1,0 +1,71 @@
+//! `atoll convert`
+
+use super::deploy::parse_manifest;
+use crate::args::{ConvertArgs, Global};
+use crate::failure::{self, Failure, Outcome};
+use crate::out::{self, Format};
+use atoll_manifest::{MANIFEST_BYTES_MAX, VERSION};
+use atoll_model::{ServiceName, ServiceSpec};
+use atoll_os::text;
+use serde_json::json;
+
+pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
+    let old = parse_manifest(&args.file)?;
+    let mut changes = Vec::new();
+    if old.version < VERSION {
+        let text = text::read_file(&args.file, MANIFEST_BYTES_MAX as u64)
+            .map_err(|error| failure::io(format!("cannot read {}", old.file), &error))?;
+        let unchanged = || {
+            Failure::usage(format!("{} was not changed", old.file))
+                .fix(format!("write `manifest = {VERSION}` there"))
+        };
+        let text = with_newest_version(text).ok_or_else(unchanged)?;
+        let new = atoll_manifest::parse(&text, &old.file, &old.folder).map_err(|_| unchanged())?;
+        super::add::replace(&args.file, &text)
+            .map_err(|error| failure::io(format!("cannot write {}", old.file), &error))?;
+        let changed = new.services.iter().filter(|(name, spec)| old.services.get(*name) != Some(spec));
+        changes = changed.flat_map(|(name, spec)| consequences(name, spec)).collect();
+        out::note(&format!("converted {} to `manifest = {VERSION}`", old.file));
+        changes.iter().for_each(|change| out::note(&format!("  {change}")));
+        out::note("then run `atoll deploy`; `network_identity = false` keeps a service as it is");
+    } else {
+        out::note(&format!("{} has `manifest = {VERSION}` already", old.file));
+    }
+    if global.output == Format::Json {
+        out::json(&json!({ "file": old.file, "from": old.version, "to": VERSION, "changes": changes }));
+    }
+    Ok(())
+}
+
+fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
+    let all = [
+        (
+            spec.protocol.accepts_connections(),
+            "callers no longer come from 127.0.0.1, so its rules and passwords must admit them",
+        ),
+        (spec.public, "it must trust X-Forwarded-* from 198.18.0.3; gunicorn and uvicorn then do by default"),
+        (
+            !spec.volumes.is_empty(),
+            "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that",
+        ),
+        (spec.schedule.is_none(), "the app's services can reach the ports that it opens beyond loopback"),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("{name}: {text}")).collect()
+}
+
+/// Changes nothing but the number.
+fn with_newest_version(mut text: String) -> Option<String> {
+    let span = toml_edit::Document::parse(text.as_str()).ok()?.get("manifest")?.span()?;
+    text.replace_range(span, &VERSION.to_string());
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_version_changes() {
+        let text =
+            |version| format!("# manifest = 1\r\n'manifest'  ={version} # é\r\n[env]\r\nmanifest = '1'");
+        assert_eq!(super::with_newest_version(text(1)), Some(text(2)));
+    }
+}

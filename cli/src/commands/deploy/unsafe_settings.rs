@@ -1,0 +1,39 @@
+//! Warns of settings that are valid, and put an app or its data at risk.
+
+use crate::commands::warnings::note_warnings;
+use crate::out;
+use atoll_manifest::Manifest;
+use atoll_model::{ServiceName, ServiceSpec};
+
+pub(super) fn note(manifest: &Manifest) {
+    note_warnings(localhost_warning(manifest).as_slice());
+    for (name, spec) in &manifest.services {
+        let mentions = |text: &str| spec.backup.before.iter().any(|word| word.contains(text));
+        let uses_volume = spec
+            .volumes
+            .iter()
+            .any(|volume| mentions(&volume.variable()) || mentions(&volume.path_in_container()));
+        if uses_volume && !mentions("ATOLL_DUMP_DIR") && !mentions("trap ") {
+            out::note(&format!(
+                "warning: if `backup.before` of `{name}` fails, its partial dump can leave the volume full: write it to $ATOLL_DUMP_DIR"
+            ));
+        }
+    }
+}
+
+/// Warns where the first version is unsafe: images and frameworks come with settings that trust localhost.
+fn localhost_warning(manifest: &Manifest) -> Option<String> {
+    let is_exposed = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        let is_stock = spec.image.is_some() || (manifest.builds.contains_key(*name) && spec.site.is_none());
+        manifest.version == 1 && is_stock && !spec.network_identity && spec.protocol.accepts_connections()
+    };
+    let names =
+        Vec::from_iter(manifest.services.iter().filter(is_exposed).map(|(name, _)| format!("`{name}`")));
+    (!names.is_empty()).then(|| {
+        format!(
+            "with `manifest = 1`, visitors and other services reach {} from 127.0.0.1, which many servers trust; \
+             `atoll convert` changes that",
+            names.join(", ")
+        )
+    })
+}

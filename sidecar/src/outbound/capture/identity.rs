@@ -1,0 +1,80 @@
+//! The names of an instance with a network identity, as its own resolver gives them.
+
+use super::CapturedNetwork;
+use super::addresses::Target;
+use crate::outbound::names::MeshName;
+use crate::state::own_address;
+use atoll_process::network::inbound::{ANONYMOUS_ADDRESS, INGRESS_ADDRESS};
+use atoll_routing::instance_address::is_instance_address;
+use atoll_wire::sidecar::SidecarState;
+use std::cell::{Cell, RefCell};
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+/// How long the list of its service's instances is used, as a multiple of the time that it took: while a region does
+/// not answer, few queries wait for that.
+const PEERS_TTL_FACTOR: u32 = 15;
+
+#[derive(Debug)]
+pub(super) struct NetworkIdentity {
+    pub(super) address: Ipv4Addr,
+    hostname: String,
+    is_job: bool,
+    peers: RefCell<Vec<MeshName>>,
+    peers_expiry: Cell<Instant>,
+}
+
+impl NetworkIdentity {
+    pub(super) fn of(state: &SidecarState) -> Option<Self> {
+        let network = state.network.as_ref()?;
+        Some(Self {
+            address: own_address(state)?,
+            hostname: network.own_hostname.to_ascii_lowercase(),
+            is_job: network.is_job,
+            peers: RefCell::default(),
+            peers_expiry: Cell::new(Instant::now()),
+        })
+    }
+
+    /// The addresses of a name that stands for this instance. Its service's name has those of all instances, as under
+    /// Docker, and its own first, so that it can listen there and check itself.
+    pub(super) async fn addresses(
+        &self,
+        network: &CapturedNetwork,
+        name: &str,
+        with_peers: bool,
+    ) -> Option<Vec<Ipv4Addr>> {
+        let (own, mesh_name) = (&network.caller.own, network.caller.mesh_name(name));
+        let (service, mut addresses) = (MeshName::from(own.clone()), vec![self.address]);
+        if self.is_job || mesh_name.as_ref() != Some(&service) {
+            let bare_name = name.strip_suffix(&format!(".{}.internal", own.app)).unwrap_or(name);
+            return (bare_name == self.hostname || (mesh_name.is_some() && mesh_name == network.own_name))
+                .then_some(addresses);
+        }
+        let start = Instant::now();
+        if with_peers && self.peers_expiry.get() <= start {
+            if let Ok(Some((names, _))) = network.caller.mesh.instances(&service).await {
+                self.peers.replace(names);
+            }
+            self.peers_expiry.set(start + (start.elapsed() * PEERS_TTL_FACTOR).min(Duration::from_secs(30)));
+        }
+        let (peers, mut book) = (self.peers.borrow(), network.addresses.borrow_mut());
+        let others = peers.iter().filter(|peer| Some(*peer) != network.own_name.as_ref());
+        addresses.extend(others.filter_map(|peer| book.address(Target::Service(peer.clone()))));
+        Some(addresses)
+    }
+
+    /// The answer to a reverse query about the mesh, which may be empty. Servers such as MySQL ask about each client,
+    /// and must not wait for the host's name servers.
+    pub(super) fn reverse_names(&self, network: &CapturedNetwork, query: &str) -> Option<Vec<String>> {
+        let reversed: Ipv4Addr = query.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+        let address = Ipv4Addr::from_bits(reversed.to_bits().swap_bytes());
+        let is_internal =
+            is_instance_address(address) || [INGRESS_ADDRESS, ANONYMOUS_ADDRESS].contains(&address);
+        match network.addresses.borrow().target(address) {
+            _ if address == self.address => Some(vec![self.hostname.clone()]),
+            Some(Target::Service(name)) => Some(vec![name.to_string()]),
+            _ => is_internal.then(Vec::new),
+        }
+    }
+}

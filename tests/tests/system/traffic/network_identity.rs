@@ -1,0 +1,152 @@
+//! With `manifest = 2`, an instance has a hostname and an address, and sees those of its callers.
+
+use super::isolated_networks::SOON;
+use atoll_testkit::{Options, Platform, require, wait_until};
+use std::fs;
+
+/// Listens at each `HOST:PORT` over TCP and UDP, and tells a client where it comes from and who has answered.
+const SERVER: &str = r#"
+import os, socket, sys, threading
+def streams(server):
+    while True:
+        stream, client = server.accept()
+        with stream:
+            if stream.recv(65536):
+                stream.sendall(f"HTTP/1.0 200 OK\r\n\r\n{client[0]} {os.environ['ATOLL_ADDRESS']}".encode())
+def datagrams(server):
+    while True:
+        client = server.recvfrom(99)[1]
+        server.sendto(f"{client[0]} {os.environ['ATOLL_ADDRESS']}".encode(), client)
+for host, _, port in (text.rpartition(":") for text in sys.argv[1:]):
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    udp = socket.socket(family, socket.SOCK_DGRAM)
+    udp.bind((host, int(port)))
+    threading.Thread(target=datagrams, args=[udp]).start()
+    threading.Thread(target=streams, args=[socket.create_server((host, int(port)), family=family)]).start()
+"#;
+
+const CLIENT: &str = r#"
+import os, socket
+own = os.environ["ATOLL_ADDRESS"]
+def tcp(host, port):
+    try:
+        with socket.create_connection((host, port), 30) as stream:
+            stream.sendall(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            response = __import__("http.client").client.HTTPResponse(stream)
+            response.begin()
+            return response.read().decode()
+    except ConnectionRefusedError:
+        return "refused"
+def udp(host, port):
+    with socket.socket(type=socket.SOCK_DGRAM) as flow:
+        flow.settimeout(30)
+        flow.connect((host, port))
+        flow.send(b"who")
+        return flow.recv(99).decode()
+"#;
+
+fn deploy(platform: &Platform, app: &str, services: &[(&str, &str, &str)], rest: &str) {
+    let service = |(name, listeners, keys): &(&str, &str, &str)| {
+        let run = Vec::from_iter(["python3", "server.py"].into_iter().chain(listeners.split(' ')));
+        format!("[service.{name}]\nrun = {run:?}\nfiles = [\"server.py\"]\ndrain = \"1s\"\n{keys}\n")
+    };
+    let services = String::from_iter(services.iter().map(service));
+    let folder = platform
+        .manifest(app, &format!("manifest = 1\napp = \"{app}\"\nregions.cdg.min = 1\n{services}{rest}"));
+    fs::write(folder.join("server.py"), SERVER).unwrap();
+    let _converted =
+        platform.atoll().run(&["convert", "-f", folder.join("atoll.toml").to_str().unwrap()]).expect_code(0);
+    platform.deploy(&folder);
+}
+
+fn evaluate(platform: &Platform, service: &str, expression: &str) -> String {
+    let script = format!("{CLIENT}print({expression})");
+    platform
+        .atoll()
+        .run(&["exec", service, "--", "python3", "-c", &script])
+        .expect_code(0)
+        .stdout
+        .trim()
+        .to_owned()
+}
+
+#[test]
+fn calls_come_from_an_address_that_leads_back() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let services = [
+        ("web", ":7000 127.0.0.1:3000", "port = 3000\npublic = true"),
+        (
+            "db",
+            "db:5432",
+            "port = 5432\nprotocol = \"tcp\"\nvolume = [{ name = \"data\" }]\nregions.was.min = 1",
+        ),
+        ("six", "::1:3000", "port = 3000\nnetwork_identity = true\nhostname = \"Named.example\""),
+        ("peers", ":4000", "port = 4000\nregions = { cdg.min = 1, was.min = 1 }"),
+    ];
+    deploy(&platform, "shop", &services, "");
+    let within =
+        |service: &str, expression: &str| evaluate(&platform, &format!("shop/{service}"), expression);
+    let (web, db) = (within("web", "own"), within("db", "own"));
+
+    let visit =
+        platform.curl(&platform.edges()[0], "shop", "/").header("atoll-caller-address: 240.0.0.1").run();
+    assert_eq!(visit.text(), format!("198.18.0.3 {web}"));
+    for transport in ["udp", "tcp"] {
+        assert_eq!(
+            within("db", &format!("{transport}('{web}', 7000)")),
+            format!("{db} {web}"),
+            "{transport}"
+        );
+        assert_eq!(within("web", &format!("{transport}('db', 5432)")), format!("{web} {db}"), "{transport}");
+    }
+    assert_eq!(within("db", "tcp('web', 80)"), format!("{db} {web}"));
+    assert_eq!(within("web", "tcp('240.0.0.1', 80)"), "refused");
+    assert!(within("web", "tcp('six', 3000)").starts_with("64:ff9b::f"));
+
+    let identity = "socket.gethostname(), socket.gethostbyname(socket.gethostname()) == own";
+    assert_eq!(within("six", identity), "Named.example True");
+    let hostname = within("web", "socket.gethostbyaddr(own)[0]");
+    assert_eq!(within("web", identity), format!("{hostname} True"));
+    assert_eq!(within("db", &format!("socket.gethostbyname('{hostname}')")), web);
+    wait_until("a service's name lists its instances to them", SOON, || {
+        within("peers", "len({tcp(peer, 4000) for peer in socket.gethostbyname_ex('peers')[2]})") == "2"
+    });
+    let _restarted = platform.atoll().run(&["restart", "shop/db"]).expect_code(0);
+    assert_eq!(within("db", &format!("{identity}, own")), format!("db True {db}"));
+}
+
+#[test]
+fn undeclared_ports_are_open_only_to_allowed_siblings() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let services = [
+        ("worker", ":7000", "port = false"),
+        ("mail", ":1025 127.0.0.1:2019 127.0.0.1:25", "port = 25\nprotocol = \"tcp\""),
+        ("api", ":7000 :3000", "port = 3000"),
+        ("old", ":7000 :3000", "port = 3000\nnetwork_identity = false"),
+    ];
+    let rules = "[[allow]]\nto = \"mail\"\nfrom = [\"worker\", \"globex/blog/web\"]\n\
+                 [[allow]]\nto = \"api\"\nfrom = [\"worker\"]\nhttp = [\"GET /\"]\n";
+    deploy(&platform, "shop", &services, rules);
+    deploy(&platform, "blog", &[("web", ":3000", "port = 3000")], "");
+    for (caller, call, expected) in [
+        ("shop/worker", "tcp('mail', 1025)", "own"),
+        ("shop/worker", "udp('mail', 25)", "own"),
+        ("shop/worker", "tcp('mail', 2019)", "refused"),
+        ("shop/worker", "tcp('api', 3000)", "own"),
+        ("shop/worker", "tcp('api', 7000)", "refused"),
+        ("shop/worker", "tcp('old', 3000)", "127.0.0.1"),
+        ("shop/worker", "tcp('old', 7000)", "refused"),
+        ("shop/api", "tcp('worker', 7000)", "own"),
+        ("shop/api", "tcp('mail', 1025)", "refused"),
+        ("blog/web", "tcp('mail.shop.internal', 25)", "own"),
+        ("blog/web", "tcp('mail.shop.internal', 1025)", "refused"),
+    ] {
+        assert_eq!(
+            evaluate(&platform, caller, &format!("{call}.split()[0].replace(own, 'own')")),
+            expected,
+            "{caller}: {call}"
+        );
+    }
+}
