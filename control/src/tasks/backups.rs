@@ -36,7 +36,7 @@ use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{BackUpVolumes, KeptBackup};
-use concurrency::{Footprint, WaitReason};
+use concurrency::{Footprint, WaitReason, WaitingOrder};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const GATHER: Duration = Duration::from_millis(500);
 /// When the first backup of new volumes is made, if they have no schedule.
 const FIRST_AFTER_MS: u64 = 10 * 60_000;
-/// How late a first backup may be before it is reported.
+/// How late a backup may be before it is reported.
 const OVERDUE_MS: u64 = 3_600_000;
 /// How long after their first backup volumes are verified.
 const VERIFY_AFTER_MS: u64 = 3_600_000;
@@ -77,11 +77,11 @@ fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<
     asked.into_iter().chain(by_plan).min()
 }
 
-/// Whether volumes without a backup should have had one long ago. Their host may be down, or busy with others.
-pub(crate) fn is_first_overdue(store: &Store, set: &VolumeSet, now_ms: u64) -> bool {
+/// Whether volumes should have had a backup long ago. Their host may be down, or busy with others.
+pub(crate) fn is_overdue(store: &Store, set: &VolumeSet, backups: Option<&Backups>, now_ms: u64) -> bool {
     let spec = store.read(|store| backup_spec(store, &set.cluster)).filter(|_| !is_rehearsal(store));
     spec.filter(|spec| !suspension::is_paused(store, set, spec, now_ms))
-        .and_then(|spec| due(&spec, set, None))
+        .and_then(|spec| due(&spec, set, backups))
         .is_some_and(|due_ms| now_ms.saturating_sub(due_ms) > OVERDUE_MS)
 }
 
@@ -148,6 +148,7 @@ impl BackupLoop {
         let mut running: Vec<(Footprint, AbortHandle)> = Vec::new();
         // The volumes whose task has failed, with the time of the next one.
         let mut pauses: BTreeMap<ObjectId, u64> = BTreeMap::new();
+        let mut order = WaitingOrder::default();
         loop {
             revisions.mark_unchanged();
             let now_ms = unix_ms();
@@ -158,8 +159,9 @@ impl BackupLoop {
                     handle.abort();
                 }
             }
-            let mut queue = BTreeMap::new();
-            for task in self.due(now_ms) {
+            let (mut queue, mut due) = (BTreeMap::new(), self.due(now_ms));
+            order.sort(&mut due, |task| task.footprint().set);
+            for task in due {
                 let (footprint, others) = (task.footprint(), running.iter().map(|(other, _)| other));
                 let reason = if others.clone().any(|other| other.set == footprint.set) {
                     footprint.wait_on_host(others)
@@ -189,6 +191,7 @@ impl BackupLoop {
                 Some(ended) = tasks.join_next_with_id() => {
                     let (id, succeeded) = ended.unwrap_or_else(|cause| (cause.id(), false));
                     let entry = running.extract_if(.., |(_, handle)| handle.id() == id).next();
+                    entry.iter().for_each(|(task, _)| order.finish(&task.set));
                     if let Some((task, _)) = entry.filter(|_| !succeeded) {
                         pauses.insert(task.set, unix_ms() + FAILURE_PAUSE_MS);
                     }

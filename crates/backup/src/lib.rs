@@ -25,5 +25,5 @@ pub use remote::RemoteRepository;
 pub use replica::{Replica, mirror};
 pub use repository::{BackupError, ReadBack, Repository, RepositoryMetadata, Retention, StoredBackup};
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
-pub use source::{Annotations, IDENTITY_FILE};
+pub use source::{Annotations, DumpState, IDENTITY_FILE};
 pub use storage::{FileName, Range, RepositoryFileKind, Storage};

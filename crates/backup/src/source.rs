@@ -65,8 +65,26 @@ pub(crate) struct Selection<'a> {
 pub struct Annotations {
     /// The version of the files, if it counts versions. No clock affects that.
     pub generation: Option<u64>,
-    /// Whether the command that dumps them could not run. Such backups never push out the last one with a dump.
-    pub lacks_dump: bool,
+    /// What the command that dumps them has done.
+    pub dump: DumpState,
+}
+
+impl Annotations {
+    /// The warning of a backup whose dump was skipped. Stored backups are recognized by it.
+    pub const NO_DUMP_WARNING: &str =
+        "the service did not run, so `before` made no dump; one among its files is older, or incomplete";
+}
+
+/// Whether a backup has a dump.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DumpState {
+    /// There is no command, or it writes where it likes.
+    #[default]
+    Unknown,
+    /// The command has ended, and nothing else writes to its folder.
+    InOwnFolder,
+    /// The command could not run. Such backups never push out the last other one.
+    Skipped,
 }
 
 struct ReadContext {

@@ -1,5 +1,6 @@
 //! The folder for the dump of one backup. Everything in it is a copy, so the host can remove what a failed command has left.
 
+use crate::folder_usage::walk;
 use crate::streams::ExecTarget;
 use atoll_bundle::remove_tree;
 use atoll_model::Volume;
@@ -37,8 +38,9 @@ impl DumpFolder {
 
     /// A backup without its dump must not count. Blocks.
     pub(super) fn check_written(&self) -> Result<(), String> {
-        let has_files = fs::read_dir(&self.0).is_ok_and(|mut entries| entries.next().is_some());
-        has_files.then_some(()).ok_or_else(|| format!("it has written nothing to ${VARIABLE}"))
+        let mut has_data = false;
+        walk(&self.0, |_, metadata| has_data |= metadata.is_file() && metadata.len() > 0);
+        has_data.then_some(()).ok_or_else(|| format!("it has written no data to ${VARIABLE}"))
     }
 
     fn reset(&self, volume: &Path) -> io::Result<()> {
@@ -59,6 +61,23 @@ impl Drop for DumpFolder {
     fn drop(&mut self) {
         if let Err(cause) = blocking(|| remove_tree(&self.0)) {
             tracing::warn!(folder = %self.0.display(), %cause, "a dump stays until the next backup");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn empty_files_and_folders_are_no_dump() {
+        let volume = tempfile::tempdir().unwrap();
+        let dump = DumpFolder(volume.path().join(NAME));
+        fs::create_dir_all(dump.0.join("tables")).unwrap();
+        for content in ["", "row"] {
+            fs::write(dump.0.join("tables/a"), content).unwrap();
+            assert_eq!(dump.check_written().is_err(), content.is_empty());
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::backups::hook;
 use crate::streams::ExecTarget;
 use crate::supervisor::State;
 use crate::volumes;
-use atoll_backup::Annotations;
+use atoll_backup::{Annotations, DumpState};
 use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
 use std::sync::{Arc, PoisonError};
@@ -30,18 +30,23 @@ impl HostView {
         .await?;
         // Outside of the backup's turn: a dump that waits for a lock must not hold up the backups of others.
         let instance = self.dumping_instance(&question).await?;
-        let lacks_dump = instance.is_none() && !question.before.is_empty();
-        let _dump_folder = match instance {
+        let is_skipped = instance.is_none() && !question.before.is_empty();
+        let dump_folder = match instance {
             Some(instance) => hook::run(&self.streams, (&self.volumes, &set), instance, &question.before)
                 .await
                 .map_err(|error| format!("the command `before`: {error}"))?,
             None => None,
         };
+        let dump = match &dump_folder {
+            Some(_) => DumpState::InOwnFolder,
+            None if is_skipped => DumpState::Skipped,
+            None => DumpState::Unknown,
+        };
         self.flush_guest(&question.instance).await?;
         let check = blocking(move || {
             volumes
                 .check_for_backup(&set, has_backups)
-                .map(|()| Annotations { generation: volumes.next_generation(&set, &latest), lacks_dump })
+                .map(|()| Annotations { generation: volumes.next_generation(&set, &latest), dump })
         });
         self.backups.clone().back_up(folder, question, check).await
     }

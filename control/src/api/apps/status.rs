@@ -24,8 +24,13 @@ fn backup_failure(api: &Api, cluster: &ClusterName) -> Option<String> {
     let order = api.store.read(|store| VolumeOrder::read(store, cluster));
     order.spec.as_ref().filter(|spec| !spec.backup.off)?;
     let mut all = order.active().filter_map(|set| api.store.get::<Backups>(&Backups::tail(cluster, &set.id)));
-    all.find(|backups| !backups.failure.is_empty())
-        .map(|backups| format!("its last backup failed: {}", backups.failure))
+    all.find_map(|backups| {
+        let damage = Some(&backups.verification.failure).filter(|cause| !cause.is_empty());
+        backups
+            .problem()
+            .or_else(|| damage.map(|cause| format!("the verification of its backups failed: {cause}")))
+            .or_else(|| backups.missing_dump())
+    })
 }
 
 /// An app's last deploy, services, instances and edges

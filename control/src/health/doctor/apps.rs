@@ -13,7 +13,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
-use crate::tasks::backups::{backup_spec, is_first_overdue};
+use crate::tasks::backups::{backup_spec, is_overdue};
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
 use atoll_model::{ClusterName, NodeName, Role};
@@ -221,7 +221,7 @@ impl Apps {
         let mut verifications = BTreeMap::<ClusterName, Verification>::new();
         for set in sets {
             let Some(backups) = store.get::<Backups>(&Backups::tail(&set.cluster, &set.id)) else {
-                if sources.backups.is_some() && is_first_overdue(store, &set, unix_ms()) {
+                if sources.backups.is_some() && is_overdue(store, &set, None, unix_ms()) {
                     services.insert(
                         set.cluster,
                         Some(format!("volumes {} on {} have no backup yet", set.id, set.host)),
@@ -229,6 +229,12 @@ impl Apps {
                 }
                 continue;
             };
+            let wait =
+                sources.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).copied());
+            let delay = wait.filter(|_| is_overdue(store, &set, Some(&backups), unix_ms()));
+            let problem = backups
+                .problem()
+                .or_else(|| delay.map(|reason| format!("a backup is over an hour late: {reason}")));
             let Verification { tried_ms, backup_ms, .. } = backups.verification;
             if tried_ms > 0
                 && backups.kept.first().is_some_and(|oldest| backup_ms == 0 || oldest.at_ms <= backup_ms)
@@ -248,11 +254,7 @@ impl Apps {
                 warnings.insert(set.cluster, newest.warning.clone());
             }
             let failure = services.entry(backups.cluster).or_default();
-            if !backups.failure.is_empty() {
-                *failure = Some(format!("the last backup failed: {}", backups.failure));
-            } else if !backups.storage_failure.is_empty() {
-                *failure = Some(format!("no backup can be restored: {}", backups.storage_failure));
-            }
+            *failure = problem.or_else(|| failure.take());
         }
         self.findings.extend(services.iter().map(|(cluster, failure)| {
             match (failure, warnings.get(cluster)) {

@@ -26,6 +26,23 @@ pub(crate) enum WaitReason {
     FairShare,
 }
 
+/// Orders the tasks that are due by how long they have waited. Otherwise volumes whose backup takes longer than its
+/// schedule's interval would always be first.
+#[derive(Debug, Default)]
+pub(super) struct WaitingOrder(BTreeMap<ObjectId, usize>);
+
+impl WaitingOrder {
+    pub(super) fn sort<T>(&mut self, tasks: &mut [T], set_of: impl Fn(&T) -> ObjectId) {
+        tasks.sort_by_cached_key(|task| self.0.get(&set_of(task)).copied().unwrap_or(usize::MAX));
+        self.0 = tasks.iter().map(set_of).zip(0..).collect();
+    }
+
+    /// The next task of these volumes comes last.
+    pub(super) fn finish(&mut self, set: &ObjectId) {
+        self.0.remove(set);
+    }
+}
+
 /// The things that a task occupies.
 #[derive(Debug)]
 pub(super) struct Footprint {
@@ -63,6 +80,18 @@ impl Footprint {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn volumes_that_are_always_due_take_turns() {
+        let (mut order, set_of) = (WaitingOrder::default(), |number: &u64| ObjectId::from_parts(*number, 0));
+        let turns = [(); 5].map(|()| {
+            let mut due = [1, 2, 3];
+            order.sort(&mut due, set_of);
+            order.finish(&set_of(&due[0]));
+            due[0]
+        });
+        assert_eq!(turns, [1, 2, 3, 1, 2]);
+    }
 
     #[test]
     fn backups_that_hang_block_only_their_organization() {

@@ -2,7 +2,7 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
-use crate::source::Annotations;
+use crate::source::{Annotations, DumpState};
 use crate::source::{BackupSource, FileVersions, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -16,8 +16,6 @@ use std::sync::Arc;
 /// meet a change.
 const PASSES_MAX: u32 = 4;
 const NO_DUMP_TAG: &str = "no-dump";
-const NO_DUMP_WARNING: &str =
-    "the service did not run, so `before` made no dump; one among its files is older, or incomplete";
 
 impl Repository {
     /// Backs up what is in `folder`, and then removes the expired backups. Returns those that are left, oldest first.
@@ -142,14 +140,19 @@ impl Repository {
                 staged.pass(restic, selection, ParentOptions::default().parents(vec![id]))?;
             snapshot.summary.iter_mut().for_each(|summary| summary.data_added_packed += added_bytes);
         }
-        snapshot.description = inconsistency.map(|cause| cause.to_string());
+        let remedy = if selection.annotations.dump == DumpState::InOwnFolder {
+            "; the dump in `atoll-dump` is not affected"
+        } else {
+            ""
+        };
+        snapshot.description = inconsistency.map(|cause| format!("{cause}{remedy}"));
         self.check(restic, vec![snapshot.tree], read_back)?;
         if let Some(generation) = selection.annotations.generation {
             snapshot.tags.add(format!("{GENERATION_TAG}{generation}"));
         }
-        if selection.annotations.lacks_dump {
+        if selection.annotations.dump == DumpState::Skipped {
             snapshot.tags.add(NO_DUMP_TAG.to_owned());
-            snapshot.description = Some(NO_DUMP_WARNING.to_owned());
+            snapshot.description = Some(Annotations::NO_DUMP_WARNING.to_owned());
         }
         if follows_repair {
             snapshot.tags.add(REPAIR_TAG.to_owned());

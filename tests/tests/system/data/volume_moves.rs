@@ -273,5 +273,5 @@ fn the_folder_of_a_dump_is_in_the_backup_and_never_stays_in_the_volume() {
     ledger.mark("quick", false);
     let failure = atoll.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
     assert!(failure.contains("was removed") && !has_dump(), "{failure}");
-    assert!(atoll.run(&["status", "ledger"]).stderr.contains("its last backup failed"));
+    assert!(atoll.run(&["status", "ledger"]).stderr.contains("the last backup failed"));
 }

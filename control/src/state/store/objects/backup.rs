@@ -2,6 +2,7 @@
 
 use super::volume::VolumeSet;
 use atoll_api_types::volumes::RestoreTest;
+use atoll_backup::Annotations;
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
 use serde::{Deserialize, Serialize};
 
@@ -163,11 +164,31 @@ impl Backups {
         Self { is_region_unknown: true, ..Self::of(set) }
     }
 
+    /// Why the volumes lack a current backup that can be restored, if an attempt or the storage has shown that.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let causes =
+            [("the last backup failed", &self.failure), ("no backup can be restored", &self.storage_failure)];
+        causes
+            .iter()
+            .find(|(_, cause)| !cause.is_empty())
+            .map(|(summary, cause)| format!("{summary}: {cause}"))
+    }
+
+    /// Warns if the newest backup was made without its dump.
+    pub(crate) fn missing_dump(&self) -> Option<String> {
+        self.inconsistency(
+            &self.kept.last().filter(|newest| newest.warning == Annotations::NO_DUMP_WARNING)?.id,
+        )
+    }
+
     /// Warns that this backup may be inconsistent, and names the alternative; `None` if it has no mark.
     pub(crate) fn inconsistency(&self, id: &str) -> Option<String> {
         let Backup { warning, .. } = self.kept.iter().find(|one| one.id == id && !one.warning.is_empty())?;
-        let unmarked = self.kept.iter().rfind(|one| one.warning.is_empty());
-        let alternative = unmarked.map(|one| format!("; the newest one without a warning is {:.8}", one.id));
+        let (other, quality) = match warning == Annotations::NO_DUMP_WARNING {
+            true => (self.kept.iter().rfind(|one| one.warning != *warning), "with a dump"),
+            false => (self.kept.iter().rfind(|one| one.warning.is_empty()), "without a warning"),
+        };
+        let alternative = other.map(|one| format!("; the newest one {quality} is {:.8}", one.id));
         Some(format!("backup {id:.8} may be inconsistent: {warning}{}", alternative.unwrap_or_default()))
     }
 

@@ -1,6 +1,7 @@
 //! Backups that meet a fault of the storage, or a change of their files.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use crate::DumpState::{InOwnFolder, Skipped, Unknown};
 use crate::{FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Retention, Storage};
 use bytes::Bytes;
 use rustix::io::Errno;
@@ -110,8 +111,8 @@ fn a_damaged_snapshot_file_is_named() {
 fn backups_without_a_dump_are_marked_and_leave_the_last_one_with_it() {
     let [data, storage] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let repository = repository(Folder::new(storage.path()));
-    let marks = [false, true, true, false].map(|lacks_dump| {
-        let annotations = crate::Annotations { generation: None, lacks_dump };
+    let marks = [InOwnFolder, Skipped, Skipped, Unknown].map(|dump| {
+        let annotations = crate::Annotations { generation: None, dump };
         let kept = repository
             .back_up_annotated(data.path(), annotations, &[], Retention::last(1), ReadBack::Sample)
             .unwrap();
