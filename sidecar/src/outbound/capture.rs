@@ -9,8 +9,10 @@ mod packet;
 mod resolver;
 
 use super::http::Caller;
+use super::mesh::ServicePort;
 use super::names::MeshName;
 use addresses::{AddressBook, Target};
+use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
 use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
 use atoll_proxy::http::server::ServerLimits;
@@ -133,6 +135,24 @@ impl Capture {
 }
 
 impl CapturedNetwork {
+    /// With a network identity, a service without a healthy instance is reached at one that starts, as under Docker: the
+    /// members of a cluster must meet before they are healthy.
+    async fn service_port(&self, name: &MeshName, port: u16, transport: Protocol) -> Option<ServicePort> {
+        let mut found = self.caller.mesh.lookup_port(name.clone(), port, transport).await?;
+        if !found.is_open
+            && self.identity.is_some()
+            && let Ok(Some((instances, _))) = Box::pin(self.caller.mesh.instances(name)).await
+            && !instances.is_empty()
+        {
+            found.target.name = instances[rand::random_range(..instances.len())].clone();
+            if found.protocol.is_http() {
+                // Unlike a connection of requests, a byte stream ends with its instance.
+                (found.protocol, found.target.port) = (transport, Some(port.to_string()));
+            }
+        }
+        Some(found)
+    }
+
     /// Learns which instance has an address that the program knows from a peer. Returns false if it leads nowhere.
     async fn locate(&self, address: Ipv4Addr) -> bool {
         if !is_instance_address(address) || self.addresses.borrow().target(address).is_some() {

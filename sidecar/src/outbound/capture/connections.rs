@@ -120,7 +120,7 @@ async fn open(
     match network.destination(syn.destination) {
         OriginalDestination::Resolver => Ok(Upstream::Resolver),
         OriginalDestination::Target(Target::Service(name)) => {
-            match caller.mesh.lookup_port(name.clone(), port, Protocol::Tcp).await {
+            match network.service_port(&name, port, Protocol::Tcp).await {
                 Some(ServicePort { target, protocol: Protocol::Tcp, .. }) => {
                     let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;
                     Ok(Upstream::Stream(EgressConnection { up: None, down }))

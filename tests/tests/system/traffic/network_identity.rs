@@ -150,3 +150,23 @@ fn undeclared_ports_are_open_only_to_allowed_siblings() {
         );
     }
 }
+
+#[test]
+fn members_meet_before_they_are_healthy() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let needs = |peer: &str| {
+        let script =
+            format!("import socket; [socket.create_connection(('{peer}', port)) for port in (3000, 4369)]");
+        format!(
+            "port = 3000\ncheck = [{{ kind = 'exec', run = ['python3', '-c', {script:?}], every = '10s', timeout = '10s' }}]"
+        )
+    };
+    deploy(
+        &platform,
+        "queue",
+        &[("one", ":3000 :4369", &needs("two")), ("two", ":3000 :4369", &needs("one"))],
+        "",
+    );
+    assert!(platform.instances("queue").iter().all(|instance| instance["state"] == "healthy"));
+}
