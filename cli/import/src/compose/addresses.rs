@@ -48,9 +48,9 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
         let mut dependencies = drafts.iter().flat_map(|draft| &draft.dependencies);
         let is_needed = dependencies.any(|dependency| dependency.name == name && !dependency.waits_for_end);
         listen(&mut drafts[at], is_named, is_needed, notes);
-        // Databases call nobody.
+        // Edges need HTTP, but it is a guess: even an `http://` URL may stand for gRPC. Databases call nobody.
         if drafts.iter().enumerate().any(|(other, draft)| other != at && ports::of_store(draft).is_none()) {
-            ports::keep_opaque(&mut drafts[at]);
+            drafts[at].service.is_opaque = drafts[at].service.protocol == Protocol::Http;
         }
     }
     for draft in drafts.iter() {
@@ -117,6 +117,12 @@ fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes
         notes.lost(host.line, &key, what);
     }
     let draft = &mut drafts[at];
+    if is_alias && !found.is_empty() && draft.service.settings.hostname.as_ref() == Some(&host.text) {
+        let what = format!(
+            "other services reach it as `{name}`, and can't resolve this: a cluster that goes by hostnames needs the same name for both"
+        );
+        notes.lost(host.line, &draft.key_of("hostname"), what);
+    }
     draft.gets_http |= found.iter().any(|address| address.is_http);
     draft.ports.extend(found.iter().filter_map(|address| Some(Port::unpublished(host.line, address.port?))));
     !found.is_empty()

@@ -134,9 +134,3 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
         notes.lost(port.line, &key, format!("only the app's services can reach this port: {fix}"));
     }
 }
-
-/// The edges must take a published port for HTTP. Other services get a byte stream, unless a URL shows what it speaks.
-pub(super) fn keep_opaque(draft: &mut Draft) {
-    let service = &mut draft.service;
-    service.is_opaque = service.protocol == Protocol::Http && !draft.gets_http;
-}

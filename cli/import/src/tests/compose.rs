@@ -311,5 +311,5 @@ fn services_meet_as_under_compose() {
         Vec::from_iter(php.ports.values().map(|named| (named.port, named.protocol.as_str()))),
         [(9000, "tcp")]
     );
-    assert!(php.public && php.network_identity && api.ports.is_empty());
+    assert!(php.public && php.network_identity && api.ports.len() == 1);
 }
