@@ -4,6 +4,9 @@ use crate::folder::Folder;
 use crate::program::{Database, Program};
 use crate::version::Releases;
 
+/// Tomcat takes forwarding headers only from private addresses, unless this pattern names those of the edges' requests.
+const TRUSTED_PROXIES: &str = "-Dserver.tomcat.remoteip.internal-proxies=198[.]18[.]0[.]3|127[.]0[.]0[.]1";
+
 const RELEASES: Releases = Releases { default: &[21] };
 /// What stands before the version in the files of Heroku, Maven and Gradle.
 const VERSION_SIGNS: &[&str] = &[
@@ -28,8 +31,11 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     };
     let command = if folder.has(wrapper) { format!("sh ./{wrapper}") } else { tool.to_owned() };
     let is_spring = text.contains("org.springframework.boot");
-    let port: &[&str] =
-        if is_spring { &["-Dserver.port=$PORT", "-Dserver.forward-headers-strategy=native"] } else { &[] };
+    let port: &[&str] = if is_spring {
+        &["-Dserver.port=$PORT", "-Dserver.forward-headers-strategy=native", TRUSTED_PROXIES]
+    } else {
+        &[]
+    };
     let program = Program::new(if is_spring { "Spring Boot" } else { "Java" });
     let program = if tool == "gradle" && !is_spring && is_application(&text) {
         // Its jar has neither a main class nor the dependencies.
