@@ -5,7 +5,7 @@ use crate::args::{ConvertArgs, Global};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_manifest::{MANIFEST_BYTES_MAX, VERSION};
-use atoll_model::{ServiceName, ServiceSpec};
+use atoll_model::{Protocol, ServiceName, ServiceSpec};
 use atoll_os::text;
 use serde_json::json;
 
@@ -43,12 +43,18 @@ fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
             spec.protocol.accepts_connections(),
             "callers no longer come from 127.0.0.1, so its rules and passwords must admit them",
         ),
-        (spec.public, "it must trust X-Forwarded-* from 198.18.0.3; gunicorn and uvicorn then do by default"),
+        (
+            spec.public,
+            "it must trust X-Forwarded-* from 198.18.0.3; gunicorn and uvicorn do, unless you have set their list",
+        ),
         (
             !spec.volumes.is_empty(),
             "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that",
         ),
-        (spec.schedule.is_none(), "the app's services can reach the ports that it opens beyond loopback"),
+        (
+            spec.schedule.is_none() && (spec.fixed_port().is_some() || spec.protocol == Protocol::None),
+            "the app's services can reach the ports that it opens beyond loopback",
+        ),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("{name}: {text}")).collect()
 }

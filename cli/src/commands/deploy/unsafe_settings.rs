@@ -3,12 +3,22 @@
 use crate::commands::warnings::note_warnings;
 use crate::out;
 use atoll_manifest::Manifest;
-use atoll_model::{ServiceName, ServiceSpec};
+use atoll_model::{Protocol, ServiceName, ServiceSpec};
 
 pub(super) fn note(manifest: &Manifest) {
     note_warnings(localhost_warning(manifest).as_slice());
     for (name, spec) in &manifest.services {
         let mentions = |text: &str| spec.backup.before.iter().any(|word| word.contains(text));
+        let has_pipe = spec.backup.before.iter().any(|word| {
+            word.lines().any(|line| {
+                line.replace("||", "").split_once('|').is_some_and(|(first, _)| first.contains("dump"))
+            })
+        });
+        if has_pipe && !mentions("pipefail") {
+            out::note(&format!(
+                "warning: in `backup.before` of `{name}`, the pipe hides a failed dump: run it with `bash -o pipefail -c`, or without the pipe"
+            ));
+        }
         let uses_volume = spec
             .volumes
             .iter()
@@ -25,7 +35,14 @@ pub(super) fn note(manifest: &Manifest) {
 fn localhost_warning(manifest: &Manifest) -> Option<String> {
     let is_exposed = |(name, spec): &(&ServiceName, &ServiceSpec)| {
         let is_stock = spec.image.is_some() || (manifest.builds.contains_key(*name) && spec.site.is_none());
-        manifest.version == 1 && is_stock && !spec.network_identity && spec.protocol.accepts_connections()
+        // Those of `atoll add` have the label, and ask everybody for a password.
+        let is_database = spec.protocol == Protocol::Tcp
+            && !spec.volumes.is_empty()
+            && !spec.labels.contains_key("database");
+        manifest.version == 1
+            && (is_stock || is_database)
+            && !spec.network_identity
+            && spec.protocol.accepts_connections()
     };
     let names =
         Vec::from_iter(manifest.services.iter().filter(is_exposed).map(|(name, _)| format!("`{name}`")));
