@@ -11,8 +11,23 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 const VARIABLE: &str = "ATOLL_DUMP_DIR";
-/// Within the service's first volume, where a restore brings it back.
+/// Within the service's first volume.
 const NAME: &str = "atoll-dump";
+/// Its name after a restore, so that the next backup leaves it to its owner.
+pub(crate) const RESTORED_NAME: &str = "atoll-restored-dump";
+
+/// Renames the dump in volumes that were just restored. That of an earlier restore is still in their backup. Blocks.
+pub(super) fn keep_restored(set: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(set)? {
+        let volume = entry?.path();
+        if !volume.is_symlink() && volume.join(NAME).is_dir() {
+            remove_tree(&volume.join(RESTORED_NAME))?;
+            fs::rename(volume.join(NAME), volume.join(RESTORED_NAME))?;
+            fs::File::open(volume)?.sync_all()?;
+        }
+    }
+    Ok(())
+}
 
 /// It is removed when this is dropped.
 #[derive(Debug)]
@@ -43,6 +58,15 @@ impl DumpFolder {
         has_data.then_some(()).ok_or_else(|| format!("it has written no data to ${VARIABLE}"))
     }
 
+    /// `exclude` has paths below `set`.
+    pub(crate) fn check_included(&self, set: &Path, exclude: &[String]) -> Result<(), String> {
+        let overlaps =
+            |path: &&String| self.0.starts_with(set.join(path)) || set.join(path).starts_with(&self.0);
+        exclude.iter().find(overlaps).map_or(Ok(()), |path| {
+            Err(format!("`exclude` would leave out the dump: remove `{path}` from it"))
+        })
+    }
+
     fn reset(&self, volume: &Path) -> io::Result<()> {
         remove_tree(&self.0)?;
         fs::create_dir(&self.0)?;
@@ -69,6 +93,17 @@ impl Drop for DumpFolder {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn no_part_of_a_dump_can_be_excluded() {
+        let set = tempfile::tempdir().unwrap();
+        let dump = DumpFolder(set.path().join("data").join(NAME));
+        let is_refused = |path: &str| dump.check_included(set.path(), &[path.to_owned()]).is_err();
+        assert_eq!(
+            ["data", "data/atoll-dump", "data/atoll-dump/a", "data/atoll"].map(is_refused),
+            [true, true, true, false]
+        );
+    }
 
     #[test]
     fn empty_files_and_folders_are_no_dump() {

@@ -37,6 +37,7 @@ impl HostView {
                 .map_err(|error| format!("the command `before`: {error}"))?,
             None => None,
         };
+        dump_folder.iter().try_for_each(|dump| dump.check_included(&folder, &question.exclude))?;
         let dump = match &dump_folder {
             Some(_) => DumpState::InOwnFolder,
             None if is_skipped => DumpState::Skipped,

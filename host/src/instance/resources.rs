@@ -1,6 +1,8 @@
-//! Reports shortages that a program survives, and may hide: failed writes, and workers that the kernel has killed.
+//! Reports shortages that a program survives, and may hide: failed writes, workers that the kernel has killed, and data
+//! that is still in a dump.
 
 use super::Instance;
+use crate::backups::dump_folder::RESTORED_NAME;
 use crate::disk::DiskSpace;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -14,6 +16,7 @@ const FULL_PERCENT: u64 = 85;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shortages {
     has_full_volumes: bool,
+    has_restored_dump: bool,
     oom_kills: u64,
 }
 
@@ -24,7 +27,14 @@ impl Shortages {
                 "its volumes are over {FULL_PERCENT} % full: delete files, or raise their `size` and deploy"
             )
         };
-        self.has_full_volumes.then(volumes).into_iter().chain(self.oom_warning())
+        let dump = || {
+            format!(
+                "a restore has put a dump into `{RESTORED_NAME}` of its volume, and has not loaded it: do that if data is missing, and then delete it"
+            )
+        };
+        [self.has_full_volumes.then(volumes), self.has_restored_dump.then(dump), self.oom_warning()]
+            .into_iter()
+            .flatten()
     }
 
     fn oom_warning(self) -> Option<String> {
@@ -42,17 +52,20 @@ impl Instance {
         let container_pid =
             self.saved.container.as_ref().filter(|_| self.has_container()).map(|first| first.pid);
         let has_cgroup = self.has_container() || !self.saved.separated.is_empty();
+        let volumes = self.volume_limits();
         let measurement = spawn_blocking(move || {
             let space =
                 image.and_then(|image| image.size_bytes().and_then(|_| DiskSpace::of(&image.folder).ok()));
-            (space, cgroups.oom_kills(&instance, container_pid))
+            let has_dump =
+                volumes.iter().any(|volume| volume.folder.join(RESTORED_NAME).symlink_metadata().is_ok());
+            (space, has_dump, cgroups.oom_kills(&instance, container_pid))
         });
-        let (space, oom_kills) = measurement.await.unwrap_or_default();
-        let repeats = space.is_some() || (has_cgroup && self.program.process.is_some());
+        let (space, has_restored_dump, oom_kills) = measurement.await.unwrap_or_default();
+        let repeats = space.is_some() || has_restored_dump || (has_cgroup && self.program.process.is_some());
         self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
         let has_full_volumes =
             space.is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT));
-        let shortages = Shortages { has_full_volumes, oom_kills };
+        let shortages = Shortages { has_full_volumes, has_restored_dump, oom_kills };
         let previous = std::mem::replace(&mut self.inputs.shortages, shortages);
         if let Some(warning) = shortages.oom_warning().filter(|_| oom_kills > previous.oom_kills) {
             self.append_output(format!("atoll: {warning}\n")).await;

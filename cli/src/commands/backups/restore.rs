@@ -73,6 +73,9 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
     }
     recoverable(&api, &app, &set).await?;
     note_switch(&api, &decode(&response)?).await;
+    if runs {
+        crate::commands::warnings::note_after_deploy(&api, &app, atoll_os::clock::unix_ms()).await;
+    }
     if !detail.is_empty() {
         out::note(&format!(
             "warning: the data is restored into the volumes {}, but {}",

@@ -258,20 +258,21 @@ fn the_folder_of_a_dump_is_in_the_backup_and_never_stays_in_the_volume() {
         &format!("size = '20MiB'\n[service.web.backup]\nbefore = ['sh', '-ec', '{dump}']"),
     );
     let atoll = ledger.platform.atoll();
-    let has_dump = || {
+    let has_dump = |folder: &str| {
         let files =
             atoll.run(&["exec", "ledger/web", "--", "sh", "-c", "find $VOLUME_DATA"]).expect_code(0).stdout;
-        files.contains("atoll-dump/tables/a")
+        files.contains(&format!("{folder}/tables/a"))
     };
     ledger.mark("quick", true);
     let _fits = atoll.run(&["backups", "create", "ledger/web"]).expect_code(0);
-    assert!(!has_dump());
+    assert!(!has_dump("atoll-dump"));
     let backups = atoll.run(&["backups", "ledger", "-o", "json"]).json();
-    let _restored = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
-    assert!(has_dump());
+    let restore = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+    assert!(restore.stderr.contains("has not loaded it"), "{restore:?}");
 
     ledger.mark("quick", false);
     let failure = atoll.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
-    assert!(failure.contains("was removed") && !has_dump(), "{failure}");
+    assert!(failure.contains("was removed") && !has_dump("atoll-dump"), "{failure}");
     assert!(atoll.run(&["status", "ledger"]).stderr.contains("the last backup failed"));
+    assert!(has_dump("atoll-restored-dump"));
 }
