@@ -217,7 +217,7 @@ fn services_listen_on_the_ports_that_others_use() {
 ";
     let (manifest, _) = deployed(text, &[("a.conf", "fastcgi_pass php:9000;")]);
     let web = service(&manifest, "web");
-    assert_eq!(web.ports.values().map(|named| named.port).collect::<Vec<_>>(), [5679, 9229]);
+    assert_eq!(web.ports.values().map(|named| named.port).collect::<Vec<_>>(), [5678, 5679, 9229]);
     assert_eq!(web.checks[0].kind, CheckKind::Tcp, "a debugger's port does not decide its health");
     assert_eq!(service(&manifest, "worker").env["MAIL_HOST"], "mail");
     let tcp = |port| (port, Protocol::Tcp);

@@ -71,6 +71,7 @@ const TABLES: &[(&str, &str, &str)] = &[
 /// Examples of the page that name what this platform lacks, each with another value of its key.
 const REPLACED: &[(&str, &str)] = &[
     ("allow = [\"10.0.0.0/8\", \"office\"]", "allow = [\"10.0.0.0/8\"]"),
+    ("network_identity = false", "network_identity = true"),
     ("domains = [\"shop.example.com\"]", "domains = [\"other--shop.localhost\"]"),
     ("to = \"db\"", "to = \"web\""),
     ("to = \"dns\"", "to = \"web\""),
@@ -131,6 +132,7 @@ fn with_context(table: &str, key: &str) -> String {
         "read_your_writes" => beside("region = \"fra\""),
         "fixed" => beside("policy = \"fixed\""),
         "other_names" => beside("sni = [\"web--shop.localhost\"]"),
+        "hostname" => beside("network_identity = true"),
         "egress_via" => beside("egress = [\"a.example:1\"]"),
         "time_zone" if table.contains("backup") => beside("schedule = \"0 0 * * *\""),
         "ports" => beside("port = 8080"),
