@@ -41,7 +41,7 @@ pub(crate) enum VolumeError {
     /// A backup of them would push out backups with data.
     #[error(
         "they are empty, and their backups are not: restore one, or remove them with `atoll backups remove {0}` if \
-         the data is meant to be gone"
+         the data is meant to be gone. Empty files and those in `backup.exclude` don't count"
     )]
     Emptied(ObjectId),
     /// This copy is not the valid one, or not yet.
@@ -194,14 +194,22 @@ impl Volumes {
     }
 
     /// Checks that a backup would not replace data with nothing. Blocks.
-    pub(crate) fn check_for_backup(&self, set: &ObjectId, has_backups: bool) -> Result<(), VolumeError> {
+    pub(crate) fn check_for_backup(
+        &self,
+        set: &ObjectId,
+        has_backups: bool,
+        exclude: &[String],
+    ) -> Result<(), VolumeError> {
         self.upgrade();
+        let has_data = identity::has_data(&self.folder_of(set), exclude);
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         let (folder, found) = (self.folder_of(set), self.identity_of(set)?);
-        match (found.had_files, found.has_files(&folder)) {
-            (true, false) if has_backups => Err(VolumeError::Emptied(set.clone())),
+        match ([found.had_files, found.had_data], [found.has_files(&folder), has_data]) {
+            ([true, _], [false, _]) | ([_, true], [_, false]) if has_backups => {
+                Err(VolumeError::Emptied(set.clone()))
+            }
             (before, now) if before == now => Ok(()),
-            (_, had_files) => match (Identity { had_files, ..found }).update(&folder) {
+            (_, [had_files, had_data]) => match (Identity { had_files, had_data, ..found }).update(&folder) {
                 // A full volume must still be backed up. The next backup stores it.
                 Err(cause) if cause.kind() == io::ErrorKind::StorageFull => Ok(()),
                 result => result.map_err(disk(&folder)),

@@ -5,6 +5,7 @@ mod succession;
 
 pub(crate) use succession::take_over;
 
+use super::volume_order::VolumeOrder;
 use super::{Context, records, seeding};
 use crate::state::store::objects::{
     Backups, Event, EventKind, EventLevel, RestoreInProgress, VolumeLocation, VolumeSet,
@@ -116,7 +117,21 @@ pub(crate) fn record(
 pub(crate) fn warning(store: &Change<'_>, set: &VolumeSet) -> Option<String> {
     let (id, all) = (set.source_backup.as_ref()?, store.list::<Backups>(&format!("{}/", set.cluster)));
     let inconsistency = all.iter().find_map(|backups| backups.inconsistency(id));
-    inconsistency.into_iter().chain(set.switch_warning()).reduce(|first, second| format!("{first}; {second}"))
+    inconsistency
+        .into_iter()
+        .chain(set.switch_warning())
+        .chain(unloaded_dump(store, set))
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// A service whose backups have a dump in place of its files starts empty, unless it loads that by itself.
+fn unloaded_dump(store: &Change<'_>, set: &VolumeSet) -> Option<String> {
+    let backup = VolumeOrder::read(store, &set.cluster).spec?.backup;
+    let has_dump = backup.before.iter().any(|word| word.contains("ATOLL_DUMP_DIR"));
+    let excluded = backup.exclude.first().filter(|_| has_dump)?;
+    Some(format!(
+        "its backups leave out `{excluded}`, and the dump in `atoll-restored-dump` is not loaded for it"
+    ))
 }
 
 /// Asks for a verification of backups that could not be read. The next ones would share damage until the weekly one.

@@ -16,12 +16,18 @@ const NAME: &str = "atoll-dump";
 /// Its name after a restore, so that the next backup leaves it to its owner.
 pub(crate) const RESTORED_NAME: &str = "atoll-restored-dump";
 
-/// Renames the dump in volumes that were just restored. That of an earlier restore is still in their backup. Blocks.
+/// Renames the dump in volumes that were just restored. That of an earlier restore moves into it: it may have
+/// never been loaded, and then is the one with the data. Blocks.
 pub(super) fn keep_restored(set: &Path) -> io::Result<()> {
     for entry in fs::read_dir(set)? {
         let volume = entry?.path();
-        if !volume.is_symlink() && volume.join(NAME).is_dir() {
-            remove_tree(&volume.join(RESTORED_NAME))?;
+        if !volume.is_symlink() && !volume.join(NAME).is_symlink() && volume.join(NAME).is_dir() {
+            if volume.join(RESTORED_NAME).symlink_metadata().is_ok() {
+                // The dump's own files may have any name.
+                let names = (1..).map(|number| volume.join(NAME).join(format!("earlier-{number}")));
+                let free = names.take(1_000).find(|path| path.symlink_metadata().is_err());
+                fs::rename(volume.join(RESTORED_NAME), free.ok_or(io::ErrorKind::AlreadyExists)?)?;
+            }
             fs::rename(volume.join(NAME), volume.join(RESTORED_NAME))?;
             fs::File::open(volume)?.sync_all()?;
         }
@@ -55,7 +61,9 @@ impl DumpFolder {
     pub(super) fn check_written(&self) -> Result<(), String> {
         let mut has_data = false;
         walk(&self.0, |_, metadata| has_data |= metadata.is_file() && metadata.len() > 0);
-        has_data.then_some(()).ok_or_else(|| format!("it has written no data to ${VARIABLE}"))
+        (has_data && !self.0.is_symlink())
+            .then_some(())
+            .ok_or_else(|| format!("it has written no data to ${VARIABLE}"))
     }
 
     /// `exclude` has paths below `set`.
@@ -103,6 +111,20 @@ mod tests {
             ["data", "data/atoll-dump", "data/atoll-dump/a", "data/atoll"].map(is_refused),
             [true, true, true, false]
         );
+    }
+
+    #[test]
+    fn a_restore_keeps_the_dump_of_the_one_before() {
+        let set = tempfile::tempdir().unwrap();
+        let data = set.path().join("data");
+        for content in ["first", "second"] {
+            fs::create_dir_all(data.join(NAME))
+                .and_then(|()| fs::write(data.join(NAME).join("rows"), content))
+                .unwrap();
+            keep_restored(set.path()).unwrap();
+        }
+        let read = |path| fs::read_to_string(data.join(RESTORED_NAME).join(path)).unwrap();
+        assert_eq!(["earlier-1/rows", "rows"].map(read), ["first", "second"]);
     }
 
     #[test]

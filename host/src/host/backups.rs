@@ -44,9 +44,10 @@ impl HostView {
             None => DumpState::Unknown,
         };
         self.flush_guest(&question.instance).await?;
+        let exclude = question.exclude.clone();
         let check = blocking(move || {
             volumes
-                .check_for_backup(&set, has_backups)
+                .check_for_backup(&set, has_backups, &exclude)
                 .map(|()| Annotations { generation: volumes.next_generation(&set, &latest), dump })
         });
         self.backups.clone().back_up(folder, question, check).await

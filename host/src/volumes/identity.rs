@@ -24,6 +24,9 @@ pub(crate) struct Identity {
     /// Whether the volumes had files at their last backup.
     #[serde(default)]
     pub had_files: bool,
+    /// The same for [data](has_data). COMPAT(3a0bc0ae): `had_files` counts empty folders and excluded files too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_data: bool,
     /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
@@ -46,6 +49,7 @@ impl Identity {
             cluster: None,
             names: BTreeSet::new(),
             had_files: false,
+            had_data: false,
             generation: Some(0),
             newer_backup: None,
             image_bytes: None,
@@ -88,6 +92,25 @@ impl Identity {
         let entries = |name: &VolumeName| std::fs::read_dir(folder.join(name.as_str())).ok();
         self.names.iter().filter_map(entries).any(|mut entries| entries.next().is_some())
     }
+}
+
+/// Whether a backup of the volumes in `folder` would have more than empty files and folders. What can't be read may.
+pub(super) fn has_data(folder: &Path, exclude: &[String]) -> bool {
+    let mut folders = vec![folder.to_owned()];
+    while let Some(parent) = folders.pop() {
+        let Ok(entries) = parent.read_dir() else { return true };
+        for entry in
+            entries.flatten().filter(|entry| exclude.iter().all(|path| folder.join(path) != entry.path()))
+        {
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                // The files beside the volumes are the host's.
+                Ok(metadata) if parent != folder && metadata.len() > 0 => return true,
+                _ => {}
+            }
+        }
+    }
+    false
 }
 
 /// Notes that an instance gets the volumes, as the file's time: that works on a full disk.

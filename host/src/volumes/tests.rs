@@ -48,7 +48,7 @@ fn volumes_without_their_identity_are_neither_used_nor_backed_up() {
     assert!(is_missing(volumes.provide(&existing)) && !folder.exists(), "a new machine");
     fs::create_dir_all(&data).unwrap();
     assert!(is_missing(volumes.provide(&existing)), "a mount point without its disk");
-    assert!(is_missing(volumes.check_for_backup(&existing.set, false)));
+    assert!(is_missing(volumes.check_for_backup(&existing.set, false, &[])));
     assert_eq!(volumes.list().unwrap(), []);
 
     volumes.provide(&claim(1, true)).unwrap();
@@ -81,15 +81,22 @@ fn emptied_volumes_do_not_push_out_backups() {
     let rows = volumes.path(&claim.set, &volume("data")).join("rows");
     volumes.provide(&claim).unwrap();
     // Their backups are as empty as they are.
-    volumes.check_for_backup(&claim.set, true).unwrap();
+    volumes.check_for_backup(&claim.set, true, &[]).unwrap();
     fs::write(&rows, "1").unwrap();
-    volumes.check_for_backup(&claim.set, true).unwrap();
+    volumes.check_for_backup(&claim.set, true, &[]).unwrap();
     fs::remove_file(&rows).unwrap();
     volumes.provide(&claim).unwrap();
-    assert!(matches!(volumes.check_for_backup(&claim.set, true), Err(VolumeError::Emptied(_))));
+    assert!(matches!(volumes.check_for_backup(&claim.set, true, &[]), Err(VolumeError::Emptied(_))));
     // The owner has removed the backups.
-    volumes.check_for_backup(&claim.set, false).unwrap();
-    volumes.check_for_backup(&claim.set, true).unwrap();
+    volumes.check_for_backup(&claim.set, false, &[]).unwrap();
+    volumes.check_for_backup(&claim.set, true, &[]).unwrap();
+
+    let live = volumes.folder_of(&claim.set).join("data/live");
+    let check = |exclude: &[String]| volumes.check_for_backup(&claim.set, true, exclude).is_ok();
+    fs::create_dir(&live).and_then(|()| fs::write(live.join("rows"), "1")).unwrap();
+    assert!(check(&[]) && !check(&["data/live".to_owned()]));
+    fs::write(live.join("rows"), "").unwrap();
+    assert!(!check(&[]), "empty files and folders are no data");
 }
 
 #[test]
