@@ -167,13 +167,22 @@ impl Store {
 
     /// Applies a delta from another store. Nothing changes before its last part has arrived and fits the seal.
     pub(crate) fn apply(&mut self, delta: Delta, from: &NodeName, now_ms: u64) -> ApplyResult {
+        let transfer = self.transfers.get(&delta.log);
+        let answered =
+            transfer.filter(|transfer| transfer.is_answered_by(from, &delta)).map(|_| delta.log.clone());
+        let applied = self.receive(delta, from, now_ms);
+        // While the parts stay, the peer would be asked for the refused answer again and again.
+        if let Some(id) = answered.filter(|_| !applied.refused.is_empty()) {
+            self.transfers.get_mut(&id).into_iter().for_each(Transfer::abandon);
+        }
+        applied
+    }
+
+    fn receive(&mut self, delta: Delta, from: &NodeName, now_ms: u64) -> ApplyResult {
         let (id, more) = (delta.log.clone(), delta.more);
         let mut parts = match self.admit(&delta, from, now_ms) {
             Ok(parts) => parts,
-            Err(applied) => {
-                self.transfers.get_mut(&id).into_iter().for_each(|transfer| transfer.abandon(from, &delta));
-                return *applied;
-            }
+            Err(applied) => return *applied,
         };
         let anew = Parts::new(&delta, true);
         // A late copy of an earlier answer does not end the transfer.

@@ -36,6 +36,10 @@ impl Parts {
         self.records.last().map_or(0, |record| record.version)
     }
 
+    fn watermark(&self) -> Watermark {
+        Watermark { epoch: self.epoch, version: self.upto(), floor: self.floor, resyncing: true }
+    }
+
     fn is_continued_by(&self, delta: &Delta) -> bool {
         let starts_over = delta.after == 0 && !self.replaces;
         // With another floor, the sender may have collected the deletion of a record in these parts, or the
@@ -95,12 +99,16 @@ impl Transfer {
         self.parts.take_if(|parts| self.from == *peer && parts.is_continued_by(delta))
     }
 
-    /// Drops the parts if this refused delta is the one that they wait for. Otherwise the peer would be asked for it again
-    /// and again.
-    pub(super) fn abandon(&mut self, peer: &NodeName, refused: &Delta) {
-        self.parts.take_if(|parts| {
-            self.from == *peer && (parts.epoch, parts.upto()) == (refused.epoch, refused.after)
-        });
+    /// Whether the delta is the peer's answer to the watermark of the parts, and no late copy of an earlier one.
+    pub(super) fn is_answered_by(&self, peer: &NodeName, delta: &Delta) -> bool {
+        self.parts.as_ref().filter(|_| self.is_from(peer)).map(Parts::watermark).is_some_and(|mark| {
+            let is_reset = mark.epoch < delta.epoch || mark.is_behind(delta.floor);
+            delta.epoch >= mark.epoch && delta.after == if is_reset { 0 } else { mark.version }
+        })
+    }
+
+    pub(super) fn abandon(&mut self) {
+        self.parts = None;
     }
 
     /// Keeps the parts until the next one arrives.
@@ -124,10 +132,7 @@ impl Transfer {
     /// The watermark that a peer is told in place of the log's own.
     pub(super) fn watermark_for(&self, peer: &NodeName, now_ms: u64) -> Option<Watermark> {
         match &self.parts {
-            Some(parts) if self.is_from(peer) => {
-                let Parts { epoch, floor, .. } = *parts;
-                Some(Watermark { epoch, version: parts.upto(), floor, resyncing: true })
-            }
+            Some(parts) if self.is_from(peer) => Some(parts.watermark()),
             _ => (self.is_under_way(now_ms) || self.shuns(peer, now_ms)).then_some(NOTHING_WANTED),
         }
     }

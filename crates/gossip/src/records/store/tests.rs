@@ -470,6 +470,18 @@ fn a_transfer_ends_when_a_new_epoch_overtakes_it() {
 }
 
 #[test]
+fn a_transfer_ends_when_its_peer_starts_over_with_nothing_new() {
+    let (id, (mut owner, mut node, _)) = (log_id("control"), half_known());
+    assert!(pull(&owner, &mut node, 1, 0));
+    for (version, key, body) in [(11, "k1", None), (12, "k2", Some(0))] {
+        node.write(&id, 1, vec![write_sealed(&mut owner, &verified(&id, 1, version, key, body), 0)], 0);
+    }
+    owner.collect(2_000);
+    pull(&owner, &mut node, usize::MAX, 0);
+    assert!(!node.has_parts_of(&id));
+}
+
+#[test]
 fn a_peer_that_never_ends_its_transfer_loses_its_turn() {
     let (owner, mut node, records) = half_known();
     let records = records[..2].to_vec();
