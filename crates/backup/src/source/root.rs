@@ -1,5 +1,6 @@
 //! Opens files below a folder, and never through a link.
 
+use crate::disk::spare_bytes;
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
 use rustix::io::Errno;
 use std::os::fd::OwnedFd;
@@ -8,24 +9,26 @@ use std::{fs, io};
 
 pub(super) struct Root {
     pub path: PathBuf,
+    /// Where copies are made: beside a folder with a disk image of its own, if that disk has more room.
+    pub scratch: PathBuf,
     folder: OwnedFd,
 }
 
 impl Root {
     pub(super) fn new(path: &Path) -> io::Result<Self> {
         let folder = open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Self { path: path.to_owned(), folder })
+        let device = |path: &Path| rustix::fs::stat(path).ok().map(|stat| stat.st_dev);
+        let is_roomier = |parent: &&Path| {
+            device(parent) != device(path) && spare_bytes(parent).ok() > spare_bytes(path).ok()
+        };
+        let scratch = path.parent().filter(is_roomier).unwrap_or(path).to_owned();
+        Ok(Self { path: path.to_owned(), scratch, folder })
     }
 
-    /// Creates a file without a name on the folder's disk, so that a crash leaves nothing behind.
+    /// Creates a file without a name, so that a crash leaves nothing behind.
     pub(super) fn temporary_file(&self) -> io::Result<fs::File> {
-        Ok(openat(
-            &self.folder,
-            ".",
-            OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC,
-            Mode::RUSR | Mode::WUSR,
-        )?
-        .into())
+        Ok(open(&self.scratch, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?
+            .into())
     }
 
     pub(super) fn open(&self, path: &Path) -> io::Result<fs::File> {

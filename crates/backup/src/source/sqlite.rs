@@ -134,7 +134,7 @@ impl Copier<'_> {
     /// Writes only the chunks that differ, so that an attempt with locks does little more than read. Returns
     /// whether there were any.
     fn update(&self, copy: &File, original: &File, bytes: u64) -> io::Result<bool> {
-        if bytes.saturating_sub(copy.metadata()?.len()) > spare_bytes(&self.root.path)? {
+        if bytes.saturating_sub(copy.metadata()?.len()) > spare_bytes(&self.root.scratch)? {
             return Err(io::Error::other("the host's disk has no room for a copy"));
         }
         copy.set_len(bytes)?;
