@@ -20,7 +20,7 @@ fn an_app_with_databases_survives_a_redeploy_a_rollback_and_a_restore() {
     std::os::unix::fs::symlink(EXAMPLES, shell.folder.join("examples")).unwrap();
     let (mut app, mut text, mut checked) = ("guestbook", "Hello from Frankfurt", 0);
     for block in code_blocks(PAGE) {
-        if block.starts_with("manifest = 1") {
+        if block.starts_with("manifest = 2") {
             std::fs::write(shell.folder.join("atoll.toml"), block).unwrap();
             continue;
         }
