@@ -79,7 +79,7 @@ fn calls_come_from_an_address_that_leads_back() {
         (
             "db",
             "db:5432",
-            "port = 5432\nprotocol = \"tcp\"\nvolume = [{ name = \"data\" }]\nregions.was.min = 1",
+            "port = 5432\nprotocol = \"tcp\"\nvolume = [{ name = \"data\" }]\nregion = \"was\"",
         ),
         ("six", "::1:3000", "port = 3000\nnetwork_identity = true\nhostname = \"Named.example\""),
         ("peers", ":4000", "port = 4000\nregions = { cdg.min = 1, was.min = 1 }"),
