@@ -60,12 +60,12 @@ pub(crate) struct Selection<'a> {
     pub annotations: Annotations,
 }
 
-/// What the owner of the files says about a backup of them.
+/// Metadata that is stored with a backup.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Annotations {
-    /// The version of the files, if it counts versions. No clock affects that.
+    /// The version of the files, if their owner counts versions. No clock affects that.
     pub generation: Option<u64>,
-    /// What the command that dumps them has done.
+    /// The outcome of the `before` command.
     pub dump: DumpState,
 }
 

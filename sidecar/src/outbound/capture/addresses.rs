@@ -12,7 +12,7 @@ use tracing::warn;
 
 /// Most names. Beyond that, the oldest names of external hosts and of single instances are forgotten.
 const NAMES_MAX: usize = 4096;
-/// Those of all but single instances are from 198.19.0.0/16, which RFC 2544 keeps off the internet.
+/// The range of virtual addresses, 198.19.0.0/16, which RFC 2544 keeps off the internet.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
 
 /// What an address leads to.
