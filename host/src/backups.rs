@@ -11,9 +11,8 @@ use atoll_backup::{
 };
 use atoll_model::ObjectId;
 use atoll_process::fair_share::FairSemaphore;
-use atoll_process::files::blocking;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tonic::transport::Channel;
 
@@ -47,17 +46,11 @@ impl Backups {
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         // With a dump, a warning about the files beside it says nothing about the backup's worth.
         let retention = Retention { unmarked: question.before.is_empty(), ..Retention::last(keep) };
-        if blocking(|| excludes_everything(&folder, &question.exclude)) {
-            return Err(
-                "`exclude` leaves out every volume: remove a path from it, or write `backup = false`"
-                    .to_owned(),
-            );
-        }
         let _place = self.backing_up.acquire(&question.org).await;
         let annotations = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up_annotated(&folder, annotations, &question.exclude, retention, read_back)
+            repository.back_up_annotated(&folder, &annotations, &question.exclude, retention, read_back)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,
@@ -140,13 +133,6 @@ impl Backups {
     }
 }
 
-/// Such a backup would be empty, and push out the others. Blocks.
-fn excludes_everything(set: &Path, exclude: &[String]) -> bool {
-    let entries = set.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let volumes = Vec::from_iter(entries.filter(|path| path.is_dir()));
-    !volumes.is_empty() && volumes.iter().all(|volume| exclude.iter().any(|path| set.join(path) == *volume))
-}
-
 /// Checks that the service's volumes get the restored data, and can hold it, before its instance is stopped for them.
 fn check_fit(volumes: Vec<SizeLimit>, image_bytes: Option<u64>) -> Result<(), BackupError> {
     if let Some(first) = volumes
@@ -164,18 +150,4 @@ fn check_fit(volumes: Vec<SizeLimit>, image_bytes: Option<u64>) -> Result<(), Ba
             "with the backup's data, {full}. Then repeat the restore, for which that deploy may wait"
         )))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
-    #[test]
-    fn one_volume_must_stay_in_a_backup() {
-        let set = tempfile::tempdir().unwrap();
-        ["cache", "data"].iter().for_each(|name| std::fs::create_dir(set.path().join(name)).unwrap());
-        let is_refused =
-            |path: &str| super::excludes_everything(set.path(), &["cache".to_owned(), path.to_owned()]);
-        assert_eq!(["data", "data/live"].map(is_refused), [true, false]);
-    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The least size that a file counts with, so that the number of files is bounded too.
 const FILE_BYTES_MIN: u64 = 4_096;
@@ -90,6 +90,26 @@ pub(crate) fn walk(folder: &Path, mut visit: impl FnMut(&fs::DirEntry, &fs::Meta
         }
     }
     coverage
+}
+
+/// Whether a folder has more than empty files, folders and links, outside of some paths. What can't be read may.
+pub(crate) fn has_data(folder: &Path, excluded: &[PathBuf]) -> bool {
+    let mut folders = vec![folder.to_owned()];
+    while let Some(parent) = folders.pop() {
+        let entries = match parent.read_dir() {
+            Ok(entries) => entries,
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => continue,
+            Err(_) => return true,
+        };
+        for entry in entries.flatten().filter(|entry| !excluded.contains(&entry.path())) {
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                Ok(metadata) if metadata.is_file() && metadata.len() > 0 => return true,
+                _ => {}
+            }
+        }
+    }
+    false
 }
 
 /// The files on a device that are deleted but still open, such as a rotated log: their bytes by the control groups

@@ -4,6 +4,7 @@
 //! identity has lost its data, and is neither given to a program nor backed up.
 
 mod custody;
+mod emptiness;
 pub(crate) mod generation;
 mod identity;
 pub(crate) mod images;
@@ -41,9 +42,12 @@ pub(crate) enum VolumeError {
     /// A backup of them would push out backups with data.
     #[error(
         "they are empty, and their backups are not: restore one, or remove them with `atoll backups remove {0}` if \
-         the data is meant to be gone. Empty files and those in `backup.exclude` don't count"
+         the data is meant to be gone. Empty files, links and those in `backup.exclude` don't count"
     )]
     Emptied(ObjectId),
+    /// A backup of them would have no volume.
+    #[error("`exclude` leaves out every volume: remove a path from it, or write `backup = false`")]
+    AllExcluded,
     /// This copy is not the valid one, or not yet.
     #[error("the volumes are being moved between hosts")]
     Moving,
@@ -191,37 +195,6 @@ impl Volumes {
     pub(crate) fn is_moving(&self, set: &ObjectId) -> bool {
         let folder = self.folder_of(set);
         custody::inactive_identity(&folder).is_some() && !folder.join(identity::FILE).exists()
-    }
-
-    /// Checks that a backup would not replace data with nothing. Blocks.
-    pub(crate) fn check_for_backup(
-        &self,
-        set: &ObjectId,
-        has_backups: bool,
-        exclude: &[String],
-    ) -> Result<(), VolumeError> {
-        self.upgrade();
-        let has_data = identity::has_data(&self.folder_of(set), exclude);
-        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        let (folder, found) = (self.folder_of(set), self.identity_of(set)?);
-        match ([found.had_files, found.had_data], [found.has_files(&folder), has_data]) {
-            ([true, _], [false, _]) | ([_, true], [_, false]) if has_backups => {
-                Err(VolumeError::Emptied(set.clone()))
-            }
-            (before, now) if before == now => Ok(()),
-            (_, [had_files, had_data]) => match (Identity { had_files, had_data, ..found }).update(&folder) {
-                // A full volume must still be backed up. The next backup stores it.
-                Err(cause) if cause.kind() == io::ErrorKind::StorageFull => Ok(()),
-                result => result.map_err(disk(&folder)),
-            },
-        }
-    }
-
-    /// Gives restored volumes their identity. Blocks.
-    pub(crate) fn identify_restored(&self, set: &ObjectId) -> Result<(), VolumeError> {
-        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        let folder = self.folder_of(set);
-        Identity::of_folder(set, &folder).and_then(|identity| identity.write(&folder)).map_err(disk(&folder))
     }
 
     /// The sets whose data is on this host. Blocks.

@@ -6,6 +6,7 @@
 //!
 //! This crate decides neither when a backup is due nor who may use one.
 
+mod annotations;
 mod background;
 mod credentials;
 mod disk;
@@ -18,6 +19,7 @@ mod s3;
 mod source;
 mod storage;
 
+pub use annotations::{Annotations, DumpState};
 pub use background::in_background;
 pub use folder::{Folder, NewFile};
 pub use http::{HttpError, StorageClient};
@@ -25,5 +27,5 @@ pub use remote::RemoteRepository;
 pub use replica::{Replica, mirror};
 pub use repository::{BackupError, ReadBack, Repository, RepositoryMetadata, Retention, StoredBackup};
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
-pub use source::{Annotations, DumpState, IDENTITY_FILE};
+pub use source::IDENTITY_FILE;
 pub use storage::{FileName, Range, RepositoryFileKind, Storage};

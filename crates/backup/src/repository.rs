@@ -273,7 +273,7 @@ mod tests {
         let second = repository
             .back_up_annotated(
                 &data,
-                crate::Annotations { generation: Some(7), dump: crate::DumpState::Unknown },
+                &crate::Annotations { generation: Some(7), ..crate::Annotations::default() },
                 &[],
                 Retention::last(2),
                 ReadBack::Sample,

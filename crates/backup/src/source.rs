@@ -12,6 +12,7 @@ pub(crate) use tests::wait_until_settled;
 pub(crate) use versions::FileVersions;
 pub(crate) use writes::Inconsistency;
 
+use crate::Annotations;
 use file_read::FileRead;
 use ignore::{DirEntry, Walk};
 use root::Root;
@@ -57,34 +58,7 @@ pub(crate) struct Selection<'a> {
     pub exclude: &'a [String],
     /// Set if a program may write to them.
     pub versions: Option<FileVersions>,
-    pub annotations: Annotations,
-}
-
-/// Metadata that is stored with a backup.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Annotations {
-    /// The version of the files, if their owner counts versions. No clock affects that.
-    pub generation: Option<u64>,
-    /// The outcome of the `before` command.
-    pub dump: DumpState,
-}
-
-impl Annotations {
-    /// The warning of a backup whose dump was skipped. Stored backups are recognized by it.
-    pub const NO_DUMP_WARNING: &str =
-        "the service did not run, so `before` made no dump; one among its files is older, or incomplete";
-}
-
-/// Whether a backup has a dump.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum DumpState {
-    /// There is no command, or it writes where it likes.
-    #[default]
-    Unknown,
-    /// The command has ended, and nothing else writes to its folder.
-    InOwnFolder,
-    /// The command could not run. Such backups never push out the last other one.
-    Skipped,
+    pub annotations: &'a Annotations,
 }
 
 struct ReadContext {

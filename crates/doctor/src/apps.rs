@@ -237,6 +237,14 @@ pub fn inconsistent_backup(cluster: &ClusterName, cause: &str) -> Finding {
     )
 }
 
+/// A service's last backup, which lacks its dump or the data of a volume.
+#[must_use]
+pub fn incomplete_backup(cluster: &ClusterName, summary: &str) -> Finding {
+    let advice = "restore an earlier backup if data is gone, or make a new one while the service runs; a volume that \
+                  needs no backup belongs in `backup.exclude`";
+    Check::Backup.warning(&cluster.to_string(), summary, advice)
+}
+
 /// The last verification of a service's backups, with the age of the newest one that it has found whole.
 #[must_use]
 pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) -> Finding {

@@ -1,6 +1,6 @@
 //! The folder for the dump of one backup. Everything in it is a copy, so the host can remove what a failed command has left.
 
-use crate::folder_usage::walk;
+use crate::folder_usage::has_data;
 use crate::streams::ExecTarget;
 use atoll_bundle::remove_tree;
 use atoll_model::Volume;
@@ -59,9 +59,7 @@ impl DumpFolder {
 
     /// A backup without its dump must not count. Blocks.
     pub(super) fn check_written(&self) -> Result<(), String> {
-        let mut has_data = false;
-        walk(&self.0, |_, metadata| has_data |= metadata.is_file() && metadata.len() > 0);
-        (has_data && !self.0.is_symlink())
+        (!self.0.is_symlink() && self.0.is_dir() && has_data(&self.0, &[]))
             .then_some(())
             .ok_or_else(|| format!("it has written no data to ${VARIABLE}"))
     }

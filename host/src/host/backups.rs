@@ -46,9 +46,11 @@ impl HostView {
         self.flush_guest(&question.instance).await?;
         let exclude = question.exclude.clone();
         let check = blocking(move || {
-            volumes
-                .check_for_backup(&set, has_backups, &exclude)
-                .map(|()| Annotations { generation: volumes.next_generation(&set, &latest), dump })
+            volumes.check_for_backup(&set, has_backups, &exclude).map(|empty_volumes| Annotations {
+                generation: volumes.next_generation(&set, &latest),
+                dump,
+                empty_volumes,
+            })
         });
         self.backups.clone().back_up(folder, question, check).await
     }

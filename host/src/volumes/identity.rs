@@ -21,12 +21,15 @@ pub(crate) struct Identity {
     /// The volumes that were created. A folder that is gone is not created again.
     #[serde(default)]
     pub names: BTreeSet<VolumeName>,
-    /// Whether the volumes had files at their last backup.
+    /// COMPAT(3a0bc0ae): whether the volumes had any entry at their last backup, even an empty folder.
     #[serde(default)]
     pub had_files: bool,
-    /// The same for [data](has_data). COMPAT(3a0bc0ae): `had_files` counts empty folders and excluded files too.
+    /// Whether one of their own backups has data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_data: bool,
+    /// The volumes that have had data in a backup, also in the one that they were restored from.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub with_data: BTreeSet<VolumeName>,
     /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
@@ -50,6 +53,7 @@ impl Identity {
             names: BTreeSet::new(),
             had_files: false,
             had_data: false,
+            with_data: BTreeSet::new(),
             generation: Some(0),
             newer_backup: None,
             image_bytes: None,
@@ -92,25 +96,6 @@ impl Identity {
         let entries = |name: &VolumeName| std::fs::read_dir(folder.join(name.as_str())).ok();
         self.names.iter().filter_map(entries).any(|mut entries| entries.next().is_some())
     }
-}
-
-/// Whether a backup of the volumes in `folder` would have more than empty files and folders. What can't be read may.
-pub(super) fn has_data(folder: &Path, exclude: &[String]) -> bool {
-    let mut folders = vec![folder.to_owned()];
-    while let Some(parent) = folders.pop() {
-        let Ok(entries) = parent.read_dir() else { return true };
-        for entry in
-            entries.flatten().filter(|entry| exclude.iter().all(|path| folder.join(path) != entry.path()))
-        {
-            match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
-                // The files beside the volumes are the host's.
-                Ok(metadata) if parent != folder && metadata.len() > 0 => return true,
-                _ => {}
-            }
-        }
-    }
-    false
 }
 
 /// Notes that an instance gets the volumes, as the file's time: that works on a full disk.

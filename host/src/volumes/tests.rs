@@ -17,7 +17,7 @@ fn claim(number: u64, is_new: bool) -> Claim {
     }
 }
 
-fn is_missing(result: Result<(), VolumeError>) -> bool {
+fn is_missing<T>(result: Result<T, VolumeError>) -> bool {
     matches!(result, Err(VolumeError::Missing { .. }))
 }
 
@@ -96,7 +96,33 @@ fn emptied_volumes_do_not_push_out_backups() {
     fs::create_dir(&live).and_then(|()| fs::write(live.join("rows"), "1")).unwrap();
     assert!(check(&[]) && !check(&["data/live".to_owned()]));
     fs::write(live.join("rows"), "").unwrap();
-    assert!(!check(&[]), "empty files and folders are no data");
+    std::os::unix::fs::symlink("rows", live.join("current")).unwrap();
+    assert!(!check(&[]), "empty files, folders and links are no data");
+}
+
+#[test]
+fn a_backup_names_each_volume_whose_data_it_lacks() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let volumes = Volumes::new(data_dir.path());
+    let claim = Claim { volumes: ["data", "media", "unused"].map(volume).into(), ..claim(1, true) };
+    volumes.provide(&claim).unwrap();
+    let write = |path: &str, text: &str| fs::write(volumes.folder_of(&claim.set).join(path), text).unwrap();
+    let check = |has_backups, exclude: &str| {
+        let exclude = Vec::from_iter(exclude.split_whitespace().map(str::to_owned));
+        volumes.check_for_backup(&claim.set, has_backups, &exclude).map(|names| names.join(" "))
+    };
+    write("data/rows", "1");
+    assert!(matches!(check(false, "data media unused"), Err(VolumeError::AllExcluded)));
+    assert_eq!(check(false, "data/rows").unwrap(), "data");
+    write("media/photo", "1");
+    assert_eq!(check(true, "data/rows").unwrap(), "");
+    write("media/photo", "");
+    assert_eq!(["", "media", ""].map(|exclude| check(true, exclude).unwrap()), ["media", "", "media"]);
+    assert_eq!(check(false, "").unwrap(), "", "the owner has removed the backups");
+
+    volumes.identify_restored(&claim.set).unwrap();
+    write("data/rows", "");
+    assert_eq!([false, true].map(|has_backups| check(has_backups, "").unwrap()), ["data", "data"]);
 }
 
 #[test]

@@ -14,6 +14,9 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
     for backup in all.iter().filter(|backup| unseen.remove(&backup.volumes_id) && !backup.warning.is_empty())
     {
         note(backup);
+        if !backup.warning.contains("during the backup") {
+            continue;
+        }
         out::note(
             "  a dump from `backup.before` is consistent, and `backup.exclude` leaves out the files in use; for others, \
              choose a quiet time with `backup.schedule`",

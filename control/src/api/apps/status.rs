@@ -29,7 +29,7 @@ fn backup_failure(api: &Api, cluster: &ClusterName) -> Option<String> {
         backups
             .problem()
             .or_else(|| damage.map(|cause| format!("the verification of its backups failed: {cause}")))
-            .or_else(|| backups.missing_dump())
+            .or_else(|| backups.incompleteness())
     })
 }
 

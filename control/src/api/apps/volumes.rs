@@ -153,7 +153,7 @@ pub(in crate::api) async fn list(
                 let detail =
                     missing.clone().or_else(|| volume_warnings::why_unused(order, &set)).unwrap_or_default();
                 let wait =
-                    api.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).copied());
+                    api.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).cloned());
                 let mut view = VolumesView {
                     backup_queued: wait.map(|reason| reason.to_string()).unwrap_or_default(),
                     host_lost,

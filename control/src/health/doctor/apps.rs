@@ -230,7 +230,7 @@ impl Apps {
                 continue;
             };
             let wait =
-                sources.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).copied());
+                sources.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).cloned());
             let delay = wait.filter(|_| is_overdue(store, &set, Some(&backups), unix_ms()));
             let problem = backups
                 .problem()
@@ -240,7 +240,7 @@ impl Apps {
                 && backups.kept.first().is_some_and(|oldest| backup_ms == 0 || oldest.at_ms <= backup_ms)
                 && verifications.get(&backups.cluster).is_none_or(|other| backup_ms < other.backup_ms)
             {
-                verifications.insert(backups.cluster.clone(), backups.verification);
+                verifications.insert(backups.cluster.clone(), backups.verification.clone());
             }
             // With `before`, the backup has a dump beside the files in use.
             let lacks_dump = || {
@@ -248,17 +248,19 @@ impl Apps {
                     .read(|store| backup_spec(store, &set.cluster))
                     .is_some_and(|spec| spec.before.is_empty())
             };
-            if let Some(newest) =
+            if let Some(summary) = backups.incompleteness() {
+                warnings.insert(set.cluster, judge::incomplete_backup(&backups.cluster, &summary));
+            } else if let Some(newest) =
                 backups.kept.last().filter(|newest| !newest.warning.is_empty() && lacks_dump())
             {
-                warnings.insert(set.cluster, newest.warning.clone());
+                warnings.insert(set.cluster, judge::inconsistent_backup(&backups.cluster, &newest.warning));
             }
             let failure = services.entry(backups.cluster).or_default();
             *failure = problem.or_else(|| failure.take());
         }
         self.findings.extend(services.iter().map(|(cluster, failure)| {
-            match (failure, warnings.get(cluster)) {
-                (None, Some(warning)) => judge::inconsistent_backup(cluster, warning),
+            match (failure, warnings.remove(cluster)) {
+                (None, Some(warning)) => warning,
                 _ => judge::backup(cluster, failure.as_deref()),
             }
         }));

@@ -2,7 +2,7 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
-use crate::source::{Annotations, DumpState};
+use crate::Annotations;
 use crate::source::{BackupSource, FileVersions, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -15,7 +15,6 @@ use std::sync::Arc;
 /// Maximum passes over files in use. Each reads only what has changed since the one before, and so is less likely to
 /// meet a change.
 const PASSES_MAX: u32 = 4;
-const NO_DUMP_TAG: &str = "no-dump";
 
 impl Repository {
     /// Backs up what is in `folder`, and then removes the expired backups. Returns those that are left, oldest first.
@@ -31,7 +30,7 @@ impl Repository {
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        self.back_up_annotated(folder, Annotations::default(), exclude, retention, read_back)
+        self.back_up_annotated(folder, &Annotations::default(), exclude, retention, read_back)
     }
 
     /// The same with annotations, which the backup keeps.
@@ -41,7 +40,7 @@ impl Repository {
     pub fn back_up_annotated(
         &self,
         folder: &Path,
-        annotations: Annotations,
+        annotations: &Annotations,
         exclude: &[String],
         retention: Retention,
         read_back: ReadBack,
@@ -87,7 +86,7 @@ impl Repository {
                 paths: &paths,
                 exclude: &[],
                 versions: None,
-                annotations: Annotations::default(),
+                annotations: &Annotations::default(),
             },
             retention,
             read_back,
@@ -115,7 +114,7 @@ impl Repository {
                 tracing::warn!(%error, "the parts of a failed backup stay for now");
             }
         }
-        expire(&restic, retention, &result?)
+        expire(&restic, retention, &result?, selection.annotations)
     }
 
     /// Returns the new backup's id. If it fails, the storage has no new snapshot.
@@ -140,20 +139,12 @@ impl Repository {
                 staged.pass(restic, selection, ParentOptions::default().parents(vec![id]))?;
             snapshot.summary.iter_mut().for_each(|summary| summary.data_added_packed += added_bytes);
         }
-        let remedy = if selection.annotations.dump == DumpState::InOwnFolder {
-            "; the dump in `atoll-dump` is not affected"
-        } else {
-            ""
-        };
-        snapshot.description = inconsistency.map(|cause| format!("{cause}{remedy}"));
+        snapshot.description = selection.annotations.warning(inconsistency.map(|cause| cause.to_string()));
         self.check(restic, vec![snapshot.tree], read_back)?;
         if let Some(generation) = selection.annotations.generation {
             snapshot.tags.add(format!("{GENERATION_TAG}{generation}"));
         }
-        if selection.annotations.dump == DumpState::Skipped {
-            snapshot.tags.add(NO_DUMP_TAG.to_owned());
-            snapshot.description = Some(Annotations::NO_DUMP_WARNING.to_owned());
-        }
+        selection.annotations.gap_tags().for_each(|tag| snapshot.tags.add(tag));
         if follows_repair {
             snapshot.tags.add(REPAIR_TAG.to_owned());
         }
@@ -186,18 +177,19 @@ fn expire(
     restic: &Restic<OpenStatus>,
     retention: Retention,
     new_id: &str,
+    annotations: &Annotations,
 ) -> Result<Vec<StoredBackup>, BackupError> {
     let mut all = restic.get_all_snapshots()?;
     all.sort_by_key(|snapshot| snapshot.time.timestamp());
     let mut keeps = retention.keeps();
-    let last_dump =
-        all.iter().rfind(|snapshot| !snapshot.tags.contains(NO_DUMP_TAG)).map(|snapshot| snapshot.id);
+    let last_without = |tag: String| Some(all.iter().rfind(|snapshot| !snapshot.tags.contains(&tag))?.id);
+    let last_copies = Vec::from_iter(annotations.gap_tags().filter_map(last_without));
     // Backups from a clock that was ahead must not push out the new one.
     let (all, old): (Vec<_>, Vec<_>) = all.into_iter().rev().partition(|snapshot| {
         let backup = kept(snapshot);
         keeps((backup.at_ms, !backup.warning.is_empty()))
             || backup.id == new_id
-            || Some(snapshot.id) == last_dump
+            || last_copies.contains(&snapshot.id)
     });
     if !old.is_empty() {
         restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;

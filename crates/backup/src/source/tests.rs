@@ -99,7 +99,7 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
         paths,
         exclude,
         versions: Some(super::FileVersions::begin(data.path())),
-        annotations: crate::Annotations::default(),
+        annotations: &crate::Annotations::default(),
     })
     .unwrap();
     let start = SystemTime::now();

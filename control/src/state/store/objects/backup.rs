@@ -174,18 +174,19 @@ impl Backups {
             .map(|(summary, cause)| format!("{summary}: {cause}"))
     }
 
-    /// Warns if the newest backup was made without its dump.
-    pub(crate) fn missing_dump(&self) -> Option<String> {
-        self.inconsistency(
-            &self.kept.last().filter(|newest| newest.warning == Annotations::NO_DUMP_WARNING)?.id,
-        )
+    /// Warns if the newest backup lacks its dump, or the data of a volume.
+    pub(crate) fn incompleteness(&self) -> Option<String> {
+        self.inconsistency(&self.kept.last().filter(|newest| Annotations::is_incomplete(&newest.warning))?.id)
     }
 
     /// Warns that this backup may be inconsistent, and names the alternative; `None` if it has no mark.
     pub(crate) fn inconsistency(&self, id: &str) -> Option<String> {
         let Backup { warning, .. } = self.kept.iter().find(|one| one.id == id && !one.warning.is_empty())?;
-        let (other, quality) = match warning == Annotations::NO_DUMP_WARNING {
-            true => (self.kept.iter().rfind(|one| one.warning != *warning), "with a dump"),
+        let (other, quality) = match Annotations::is_incomplete(warning) {
+            true => (
+                self.kept.iter().rfind(|one| !Annotations::is_incomplete(&one.warning)),
+                "that lacks nothing",
+            ),
             false => (self.kept.iter().rfind(|one| one.warning.is_empty()), "without a warning"),
         };
         let alternative = other.map(|one| format!("; the newest one {quality} is {:.8}", one.id));

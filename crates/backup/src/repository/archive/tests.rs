@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use crate::DumpState::{InOwnFolder, Skipped, Unknown};
-use crate::{FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Retention, Storage};
+use crate::{
+    Annotations, FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Retention, Storage,
+};
 use bytes::Bytes;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -108,15 +110,24 @@ fn a_damaged_snapshot_file_is_named() {
 }
 
 #[test]
-fn backups_without_a_dump_are_marked_and_leave_the_last_one_with_it() {
+fn the_last_backup_with_a_dump_or_with_the_data_of_a_volume_stays() {
     let [data, storage] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let repository = repository(Folder::new(storage.path()));
-    let marks = [InOwnFolder, Skipped, Skipped, Unknown].map(|dump| {
-        let annotations = crate::Annotations { generation: None, dump };
+    let steps: [(_, &[&str], &[u64]); 6] = [
+        (InOwnFolder, &[], &[0]),
+        (InOwnFolder, &["a"], &[0, 1]),
+        (Skipped, &["a"], &[0, 1, 2]),
+        (Skipped, &["a"], &[0, 1, 3]),
+        (InOwnFolder, &["b"], &[3, 4]),
+        (Unknown, &[], &[5]),
+    ];
+    for (number, (dump, empty, expected)) in (0..).zip(steps) {
+        let empty_volumes = empty.iter().map(ToString::to_string).collect();
+        let annotations = Annotations { generation: Some(number), dump, empty_volumes };
         let kept = repository
-            .back_up_annotated(data.path(), annotations, &[], Retention::last(1), ReadBack::Sample)
+            .back_up_annotated(data.path(), &annotations, &[], Retention::last(1), ReadBack::Sample)
             .unwrap();
-        Vec::from_iter(kept.iter().map(|backup| backup.warning.contains("no dump")))
-    });
-    assert_eq!(marks, [&[false][..], &[false, true], &[false, true], &[false]]);
+        assert_eq!(Vec::from_iter(kept.iter().map(|backup| backup.generation)), expected);
+        assert_eq!(Annotations::is_incomplete(&kept.last().unwrap().warning), expected.len() > 1);
+    }
 }

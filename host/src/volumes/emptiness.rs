@@ -1,0 +1,69 @@
+//! Keeps backups of emptied volumes from replacing those with their data.
+
+use super::{Identity, VolumeError, Volumes, disk};
+use crate::folder_usage::has_data;
+use atoll_model::{ObjectId, VolumeName};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+
+impl Volumes {
+    /// Returns the volumes whose data a backup would lack. It is refused only if it would replace data with nothing at
+    /// all: one emptied volume must not stop the backups of the others. Blocks.
+    pub(crate) fn check_for_backup(
+        &self,
+        set: &ObjectId,
+        has_backups: bool,
+        exclude: &[String],
+    ) -> Result<Vec<String>, VolumeError> {
+        self.upgrade();
+        let (folder, mut names) = (self.folder_of(set), self.identity_of(set)?.names);
+        names.retain(|name| exclude.iter().all(|path| path != name.as_str()));
+        if names.is_empty() && !exclude.is_empty() {
+            return Err(VolumeError::AllExcluded);
+        }
+        let excluded = Vec::from_iter(exclude.iter().map(|path| folder.join(path)));
+        let included = with_data(&folder, &names, &excluded);
+        // Beside other data, such as a dump, a volume with only excluded files is intended.
+        let left_out = if included.is_empty() { with_data(&folder, &names, &[]) } else { BTreeSet::new() };
+
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.identity_of(set)?;
+        let mut now = Identity {
+            had_files: before.has_files(&folder),
+            had_data: !included.is_empty(),
+            ..before.clone()
+        };
+        if has_backups && ((before.had_files && !now.had_files) || (before.had_data && !now.had_data)) {
+            return Err(VolumeError::Emptied(set.clone()));
+        }
+        // The owner has removed the backups, and with them the earlier data.
+        if before.had_data && !has_backups {
+            now.with_data.clear();
+        }
+        now.with_data.extend(included.iter().cloned());
+        if now != before
+            && let Err(cause) = now.update(&folder)
+            // A full volume must still be backed up. The next backup stores its identity.
+            && cause.kind() != io::ErrorKind::StorageFull
+        {
+            return Err(disk(&folder)(cause));
+        }
+        let is_lacking = |name: &&VolumeName| now.with_data.contains(*name) || left_out.contains(*name);
+        Ok(names.difference(&included).filter(is_lacking).map(ToString::to_string).collect())
+    }
+
+    /// Gives restored volumes their identity. Blocks.
+    pub(crate) fn identify_restored(&self, set: &ObjectId) -> Result<(), VolumeError> {
+        let folder = self.folder_of(set);
+        let identity = Identity::of_folder(set, &folder).map_err(disk(&folder))?;
+        let identity = Identity { with_data: with_data(&folder, &identity.names, &[]), ..identity };
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        identity.write(&folder).map_err(disk(&folder))
+    }
+}
+
+fn with_data(folder: &Path, names: &BTreeSet<VolumeName>, excluded: &[PathBuf]) -> BTreeSet<VolumeName> {
+    names.iter().filter(|name| has_data(&folder.join(name.as_str()), excluded)).cloned().collect()
+}
