@@ -28,9 +28,11 @@ use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Backup, Backups, PlacementState, RestoreInProgress, Revision, Service, VolumeSet,
+    App, Backup, Backups, Event, EventKind, EventLevel, PlacementState, RestoreInProgress, Revision, Service,
+    VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
+use crate::state::timeline;
 use crate::state::world::World;
 use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
@@ -112,7 +114,7 @@ enum Task {
 }
 
 impl Task {
-    fn footprint(&self) -> Footprint {
+    fn footprint(&self, start_ms: u64) -> Footprint {
         let (set, cluster, host) = match self {
             Self::BackUp(set, _) | Self::Verify(set, _) | Self::Restore(set, _) => {
                 (&set.id, &set.cluster, Some(&set.host))
@@ -125,6 +127,7 @@ impl Task {
             cluster: cluster.clone(),
             host: host.cloned(),
             is_restore: matches!(self, Self::Restore(..)),
+            start_ms,
         }
     }
 }
@@ -160,9 +163,9 @@ impl BackupLoop {
                 }
             }
             let (mut queue, mut due) = (BTreeMap::new(), self.due(now_ms));
-            order.sort(&mut due, |task| task.footprint().set);
+            order.sort(&mut due, |task| task.footprint(now_ms).set);
             for task in due {
-                let (footprint, others) = (task.footprint(), running.iter().map(|(other, _)| other));
+                let (footprint, others) = (task.footprint(now_ms), running.iter().map(|(other, _)| other));
                 let reason = if others.clone().any(|other| other.set == footprint.set) {
                     footprint.wait_on_host(others)
                 } else if footprint.host.as_ref().is_some_and(|host| !self.attached.is_attached(host)) {
@@ -343,6 +346,20 @@ impl BackupLoop {
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
             let entry = Backups { tried_ms, ..Backups::of(set) };
             let before = change.get::<Backups>(&Backups::tail(&entry.cluster, &entry.set));
+            // Retries leave no further events.
+            if let Err(cause) = &made
+                && before.as_ref().is_none_or(|before| before.failure.is_empty())
+            {
+                let message = format!("a backup of volumes {} failed: {cause}", entry.set);
+                let event = Event::of_service(
+                    &entry.cluster,
+                    unix_ms(),
+                    EventKind::Health,
+                    EventLevel::Error,
+                    &message,
+                );
+                timeline::append(change, &event)?;
+            }
             let Backups {
                 kept,
                 storage_failure,
