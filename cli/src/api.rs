@@ -54,10 +54,12 @@ struct LivenessTimeouts {
     /// How long that check may take. A busy control responds in milliseconds, even to a request
     /// that it refuses.
     sign: Duration,
+    /// Attempts to send a request if its connection times out.
+    connect_tries: u32,
 }
 
 const PATIENCE: LivenessTimeouts =
-    LivenessTimeouts { silence: Duration::from_secs(2), sign: Duration::from_secs(4) };
+    LivenessTimeouts { silence: Duration::from_secs(2), sign: Duration::from_secs(4), connect_tries: 1 };
 
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
@@ -93,6 +95,12 @@ impl Api {
             JobToken::of(|name| std::env::var(name).ok()).filter(|_| token.is_none() && session.is_none());
         let (name, job) = (chosen.name.clone(), job.map(Arc::new));
         Ok(Self { patience: PATIENCE, name, base, token, job, session, endpoints, source: None })
+    }
+
+    /// A client for a node that has just started. On a small server, its roles keep the only core busy for a while.
+    pub(crate) fn for_starting_node(chosen: &SelectedContext) -> Outcome<Self> {
+        let patience = LivenessTimeouts { sign: ANSWER_WAIT, connect_tries: 10, ..PATIENCE };
+        Ok(Self { patience, ..Self::new(chosen)? })
     }
 
     /// The same client, for the request that deploys this commit.
@@ -213,7 +221,10 @@ impl Api {
             };
             let answered = self.while_there(said_to_wait(answer)).await?;
             match answered {
-                Err(failure) if failure.exit == Exit::Unreachable && !failure.silent && tries < TRIES => {
+                Err(failure)
+                    if failure.exit == Exit::Unreachable
+                        && tries < if failure.silent { self.patience.connect_tries } else { TRIES } =>
+                {
                     tokio::time::sleep(Duration::from_millis(300 * u64::from(tries))).await;
                 }
                 answered => return answered,
@@ -474,8 +485,11 @@ mod tests {
     #[tokio::test]
     async fn a_control_that_is_stopped_is_told_from_one_that_is_busy() {
         let impatient = |listener: &TcpListener| {
-            let patience =
-                LivenessTimeouts { silence: Duration::from_millis(50), sign: Duration::from_millis(500) };
+            let patience = LivenessTimeouts {
+                silence: Duration::from_millis(50),
+                sign: Duration::from_millis(500),
+                ..PATIENCE
+            };
             Api { patience, ..api(&format!("http://{}", listener.local_addr().unwrap())) }
         };
         // The kernel accepts its connections.

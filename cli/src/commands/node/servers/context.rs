@@ -17,6 +17,7 @@ pub(super) async fn add(
     api: String,
     admin_token: &str,
     ca: String,
+    client: fn(&SelectedContext) -> Outcome<Api>,
 ) -> Outcome<SelectedContext> {
     // A rehearsal has the real platform's CA, and must not get its context.
     let zone = format!("{}{}", if args.recovery.rehearsal { "rehearsal." } else { "" }, args.zone());
@@ -33,10 +34,10 @@ pub(super) async fn add(
     let mut selected = SelectedContext { context: context.unwrap_or_else(|| admin.clone()), name };
     // A context without a token has a person's session.
     let is_kept = selected.context.token.is_none()
-        || selected.context.token != admin.token && Api::new(&selected)?.get("/v1/whoami").await.is_ok();
+        || selected.context.token != admin.token && client(&selected)?.get("/v1/whoami").await.is_ok();
     if !is_kept {
         selected.context.token = admin.token;
-        selected.context.token = Some(create_token(&Api::new(&selected)?).await?);
+        selected.context.token = Some(create_token(&client(&selected)?).await?);
     }
     file.change(|contexts| {
         contexts.contexts.insert(selected.name.clone(), selected.context.clone());

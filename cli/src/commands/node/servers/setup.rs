@@ -92,7 +92,7 @@ async fn over_ssh(server: &str, args: &mut SetupArgs) -> Outcome<(Summary, Optio
         shell.run(&format!("cat {}", super::shell::quoted(&format!("{data_dir}/{file}"))), Input::Nothing)
     };
     let (token, ca) = (read(atoll_control::ADMIN_TOKEN_FILE)?, read("identity/roots.pem")?);
-    let context = context::add(args, api.clone(), &token, ca).await.map_err(|failure| {
+    let context = context::add(args, api.clone(), &token, ca, Api::new).await.map_err(|failure| {
         summary.print_to_stderr();
         match failure.exit {
             Exit::Unreachable => failure.fix(format!(
@@ -224,8 +224,8 @@ async fn finish(
     // A failure is reported once the context exists, with which `atoll doctor` works.
     let images = if has_containers { verify::images(config).await } else { Ok(false) };
     let (address, token, ca) = admin_access(config)?;
-    let context = context::add(args, address, &token, ca).await?;
-    let api = Api::new(&context)?;
+    let context = context::add(args, address, &token, ca, Api::for_starting_node).await?;
+    let api = Api::for_starting_node(&context)?;
     summary.builds_images = images?;
     check_stored_settings(&stored_settings(config, args).await, config, args, false)?;
     if let Some(bucket) = new_bucket {
