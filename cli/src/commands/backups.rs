@@ -102,6 +102,16 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         }
         row["bytes"] = format_size(backup.bytes).into();
     }
+    for set in &volumes {
+        for (task, cause) in [("backup", &set.backup_failure), ("verification", &set.verification_failure)] {
+            if !cause.is_empty() {
+                let VolumesView { id, app, service, .. } = set;
+                out::note(&out::harmless(&format!(
+                    "warning: {app}/{service}: the last {task} of volumes {id} failed: {cause}"
+                )));
+            }
+        }
+    }
     lists::for_people(&mut rows);
     out::table(&COLUMNS, &rows, "no backups yet; `atoll backups create APP/SERVICE` makes one now");
     Ok(())

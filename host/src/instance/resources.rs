@@ -23,8 +23,9 @@ pub(super) struct Shortages {
 impl Shortages {
     pub(super) fn warnings(self) -> impl Iterator<Item = String> {
         let volumes = || {
+            let files = if self.has_restored_dump { "the restored dump once it is loaded" } else { "files" };
             format!(
-                "its volumes are over {FULL_PERCENT} % full: delete files, or raise their `size` and deploy"
+                "its volumes are over {FULL_PERCENT} % full: delete {files}, or raise their `size` and deploy"
             )
         };
         let dump = || {

@@ -1,5 +1,6 @@
 //! Volumes and their backups.
 
+mod backup_contents;
 pub(crate) mod backups;
 mod database_drains;
 pub(crate) mod database_protocols;

@@ -3,7 +3,8 @@
 use crate::commands::warnings::note_warnings;
 use crate::out;
 use atoll_manifest::Manifest;
-use atoll_model::{Protocol, ServiceName, ServiceSpec};
+use atoll_model::{Protocol, ServiceName, ServiceSpec, Volume};
+use std::path::Path;
 
 pub(super) fn note(manifest: &Manifest) {
     note_warnings(localhost_warning(manifest).as_slice());
@@ -19,6 +20,11 @@ pub(super) fn note(manifest: &Manifest) {
                 "warning: in `backup.before` of `{name}`, the pipe hides a failed dump: run it with `bash -o pipefail -c`, or without the pipe"
             ));
         }
+        if let Some(loss) = excluded_essentials(spec, mentions("ATOLL_DUMP_DIR")) {
+            out::note(&format!(
+                "warning: every backup of `{name}` will fail, because `backup.exclude` leaves out {loss}"
+            ));
+        }
         let uses_volume = spec
             .volumes
             .iter()
@@ -29,6 +35,17 @@ pub(super) fn note(manifest: &Manifest) {
             ));
         }
     }
+}
+
+/// The part of a backup without which its host refuses it, if that is excluded.
+fn excluded_essentials(spec: &ServiceSpec, has_dump: bool) -> Option<String> {
+    let mut paths = spec.backup.exclude.iter().map(Path::new);
+    let dump = Path::new(spec.volumes.first()?.name.as_str()).join("atoll-dump");
+    if has_dump && paths.any(|path| path.starts_with(&dump) || dump.starts_with(path)) {
+        return Some(format!("the dump in `{}`", dump.display()));
+    }
+    let is_excluded = |volume: &Volume| spec.backup.exclude.contains(&volume.name.to_string());
+    spec.volumes.iter().all(is_excluded).then(|| "all its volumes".to_owned())
 }
 
 /// Warns where the first version is unsafe: images and frameworks come with settings that trust localhost.

@@ -216,6 +216,7 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
                 && rows(&postgres.read_by_url(&atoll)) == before
         });
     }
+    survives_zeros_after_a_power_cut(&atoll, &databases[1]);
     let strangers = [
         ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
         ("redis-cli -e -h redis ping", "NOAUTH"),
@@ -227,6 +228,16 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
     }
     let logs = atoll.run(&["logs", "shop"]).expect_code(0).stdout;
     assert!(!logs.contains("$c@d"), "{logs}");
+}
+
+/// A power cut can leave a file with its new length, and without its last content.
+fn survives_zeros_after_a_power_cut(atoll: &Atoll, redis: &Database) {
+    let before = rows(&redis.connect(atoll, redis.read)).unwrap();
+    let append =
+        "for file in $VOLUME_DATA/live/appendonlydir/*.incr.aof; do head -c 999 /dev/zero >>$file; done";
+    let _done = atoll.run(&["exec", &redis.service(), "--", "sh", "-ec", append]).expect_code(0);
+    let _done = atoll.run(&["restart", &redis.service()]).expect_code(0);
+    assert_eq!(rows(&redis.connect(atoll, redis.read)), Some(before));
 }
 
 /// Returns how many rows were committed before the backup began.

@@ -104,3 +104,26 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
     wait_for("the image is mounted again", TIMEOUT, || ledger.try_write());
     fill(&ledger, HOSTS[1], 40);
 }
+
+#[test]
+fn a_sqlite_database_that_takes_most_of_its_volume_gets_a_snapshot() {
+    const DATABASE: &str = r#"
+import os, sqlite3
+db = sqlite3.connect(os.environ["VOLUME_DATA"] + "/app.db", isolation_level=None)
+db.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1); create table large(x)")
+for _ in range(200): db.execute("insert into large values (randomblob(100000))")
+os._exit(0)
+"#;
+    require!("basics", "root", "loop", "ext4");
+    let mut ledger = Ledger::start(&["cdg"], "size = '40MiB'");
+    let _guard = UnmountGuard(ledger.platform.data());
+    ledger.platform.set(HOSTS[0], "host", "hard_disk_limits", "true");
+    ledger.platform.restart(HOSTS[0], Signal::TERM);
+    wait_for("the app serves", TIMEOUT, || ledger.try_write());
+    let _converts = ledger.run(&["restart", "ledger"]).expect_code(0);
+    let _creates = ledger.run(&["exec", "ledger/web", "--", "python3", "-c", DATABASE]).expect_code(0);
+    let has = |name: &str| ledger.folder_on(HOSTS[0]).join("data").join(name).exists();
+    assert!(ledger.folder_on(HOSTS[0]).with_extension("img").exists() && has("app.db-shm"));
+    back_up_and_restore(&ledger);
+    assert!(has("app.db-wal") && !has("app.db-shm"), "only a snapshot leaves out the index of the log");
+}

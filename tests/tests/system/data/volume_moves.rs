@@ -37,7 +37,7 @@ while True:
 
 pub(super) struct Ledger {
     pub(super) platform: Platform,
-    marks: PathBuf,
+    pub(super) marks: PathBuf,
     count: u64,
 }
 
@@ -103,7 +103,7 @@ impl Ledger {
         self.platform.data().join("nodes").join(host).join("volumes").join(self.id())
     }
 
-    fn mark(&self, name: &str, is_set: bool) {
+    pub(super) fn mark(&self, name: &str, is_set: bool) {
         let _was_so = if is_set {
             fs::write(self.marks.join(name), "")
         } else {
@@ -212,67 +212,4 @@ fn a_full_volume_stops_its_program_until_it_gets_more_room() {
     assert!(written < 300 << 20, "{written}");
     let _deployed = ledger.deploy("cdg", "size = '1GiB'").expect_code(0);
     ledger.write();
-}
-
-#[test]
-fn a_dump_beyond_a_measured_size_fails_the_backup_and_not_the_service() {
-    require!("basics");
-    let keys = |size: &str| {
-        let dump = "exec 3>$VOLUME_DATA/partial; head -c 2M /dev/zero >&3; fallocate -l 30M $VOLUME_DATA/dump; [ -f $MARKS/quick ] || sleep 600; :";
-        format!("size = '{size}'\n[service.web.backup]\nbefore = ['sh', '-c', '{dump}']")
-    };
-    let mut ledger = Ledger::start(&["cdg"], &keys("20MiB"));
-    let pid = ledger.platform.instances("ledger")[0]["pid"].as_u64().unwrap();
-    let failure = ledger.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
-    assert!(failure.contains("its `size` of 20") && failure.contains("unfinished `partial`"), "{failure}");
-    assert_eq!(ledger.platform.instances("ledger")[0]["pid"], pid);
-    let _starts_beside_the_dump = ledger.run(&["restart", "ledger"]).expect_code(0);
-
-    assert!(ledger.deploy("cdg", &keys("10MiB")).expect_code(3).stderr.contains("is full"));
-    ledger.mark("quick", true);
-    let _grows = ledger.deploy("cdg", &keys("50MiB")).expect_code(0);
-    let _fits = ledger.run(&["backups", "create", "ledger/web"]).expect_code(0);
-}
-
-#[test]
-fn a_backup_needs_the_whole_dump() {
-    require!("basics");
-    let dump = r#"trap "exit 0" TERM; (touch $MARKS/dumping; sleep 600) &"#;
-    let ledger = Ledger::start(&["cdg"], &format!("[service.web.backup]\nbefore = ['sh', '-c', '{dump}']"));
-    let atoll = ledger.platform.atoll();
-    std::thread::scope(|scope| {
-        let backup = scope.spawn(|| atoll.run(&["backups", "create", "ledger/web"]));
-        wait_until("the dump runs", PATIENCE, || ledger.marks.join("dumping").exists());
-        let _restart = atoll.run(&["restart", "ledger"]).expect_code(0);
-        let failure = backup.join().unwrap().expect_code(1).stderr;
-        assert!(failure.contains("has ended meanwhile"), "{failure}");
-    });
-}
-
-#[test]
-fn the_folder_of_a_dump_is_in_the_backup_and_never_stays_in_the_volume() {
-    require!("basics");
-    let dump = "cd $ATOLL_DUMP_DIR; mkdir tables; echo row >tables/a; [ -f $MARKS/quick ] || { fallocate -l 30M tables/b; sleep 600; }";
-    let ledger = Ledger::start(
-        &["cdg"],
-        &format!("size = '20MiB'\n[service.web.backup]\nbefore = ['sh', '-ec', '{dump}']"),
-    );
-    let atoll = ledger.platform.atoll();
-    let has_dump = |folder: &str| {
-        let files =
-            atoll.run(&["exec", "ledger/web", "--", "sh", "-c", "find $VOLUME_DATA"]).expect_code(0).stdout;
-        files.contains(&format!("{folder}/tables/a"))
-    };
-    ledger.mark("quick", true);
-    let _fits = atoll.run(&["backups", "create", "ledger/web"]).expect_code(0);
-    assert!(!has_dump("atoll-dump"));
-    let backups = atoll.run(&["backups", "ledger", "-o", "json"]).json();
-    let restore = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
-    assert!(restore.stderr.contains("has not loaded it"), "{restore:?}");
-
-    ledger.mark("quick", false);
-    let failure = atoll.run(&["backups", "create", "ledger/web"]).expect_code(1).stderr;
-    assert!(failure.contains("was removed") && !has_dump("atoll-dump"), "{failure}");
-    assert!(atoll.run(&["status", "ledger"]).stderr.contains("the last backup failed"));
-    assert!(has_dump("atoll-restored-dump"));
 }
