@@ -1,6 +1,7 @@
 //! Keeps instances from filling the host's disk: [images](image) enforce limits, and [eviction](eviction) protects the
 //! platform's reserve from what has none.
 
+pub(crate) mod deleted_files;
 pub(crate) mod ephemeral;
 pub(crate) mod eviction;
 pub(crate) mod image;

@@ -1,6 +1,5 @@
 //! Measures a folder in which a tenant writes.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -110,25 +109,6 @@ pub(crate) fn has_data(folder: &Path, excluded: &[PathBuf]) -> bool {
         }
     }
     false
-}
-
-/// The files on a device that are deleted but still open, such as a rotated log: their bytes by the control groups
-/// of the processes that have them.
-pub(crate) fn deleted_files(device: u64) -> BTreeMap<String, u64> {
-    let (mut files, list) =
-        (BTreeMap::new(), |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten());
-    for pid in atoll_process::stat::pids() {
-        let open =
-            list(format!("/proc/{pid}/fd").as_ref()).filter_map(|entry| fs::metadata(entry.path()).ok());
-        let deleted = open.filter(|file| file.nlink() == 0 && file.dev() == device);
-        files.extend(deleted.map(|file| (file.ino(), (pid, file.blocks() * 512))));
-    }
-    let mut totals = BTreeMap::new();
-    for (pid, bytes) in files.into_values() {
-        *totals.entry(fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default()).or_default() +=
-            bytes;
-    }
-    totals
 }
 
 #[cfg(test)]

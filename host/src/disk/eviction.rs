@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 /// The growth that volumes are allowed after an eviction, so that their owner can start the program and delete data.
 const CLEANUP_BYTES: u64 = 32 << 20;
+/// The growth that an ordinary database may have while others fill the disk: a segment of its log.
+const GROWING_BYTES: u64 = 20 << 20;
 
 /// Follows what each organization has written outside its volumes.
 #[derive(Debug, Default)]
@@ -39,24 +41,33 @@ impl EphemeralGrowth {
 pub(crate) struct VolumeGrowth {
     /// The sizes from before the reserve was touched, or the first ones: a restored or moved set has not grown.
     baseline: BTreeMap<ObjectId, u64>,
+    /// The last sizes from before evictions were due. A set that has stopped growing since is not what fills the disk.
+    recent: BTreeMap<ObjectId, u64>,
     /// The sizes after evictions; `None` until the next measurement, because a program writes until it has ended.
     at_eviction: BTreeMap<ObjectId, Option<u64>>,
 }
 
 impl VolumeGrowth {
-    pub(crate) fn observe(&mut self, sizes: &BTreeMap<ObjectId, u64>, is_under_pressure: bool) {
-        if !is_under_pressure {
-            *self = Self::default();
+    pub(crate) fn observe(&mut self, sizes: &BTreeMap<ObjectId, u64>, pressure: DiskPressure) {
+        match pressure {
+            DiskPressure::None => *self = Self::default(),
+            DiskPressure::Soft => self.recent.clear(),
+            DiskPressure::Hard => {}
         }
-        self.baseline =
-            sizes.iter().map(|(set, size)| (set.clone(), *self.baseline.get(set).unwrap_or(size))).collect();
+        for earlier in [&mut self.baseline, &mut self.recent] {
+            *earlier =
+                sizes.iter().map(|(set, size)| (set.clone(), *earlier.get(set).unwrap_or(size))).collect();
+        }
         for (set, size) in &mut self.at_eviction {
             *size = size.or_else(|| sizes.get(set).copied());
         }
     }
 
+    /// The growth into the reserve of a set that is still growing.
     pub(crate) fn growth_of(&self, set: &ObjectId, size: u64) -> u64 {
-        self.baseline.get(set).map_or(0, |baseline| size.saturating_sub(*baseline))
+        let is_growing =
+            self.recent.get(set).is_some_and(|recent| size.saturating_sub(*recent) > GROWING_BYTES);
+        self.baseline.get(set).filter(|_| is_growing).map_or(0, |baseline| size.saturating_sub(*baseline))
     }
 
     /// The set that has grown most, with its growth. `sizes` are those of the sets whose program runs.
@@ -102,14 +113,26 @@ mod tests {
     }
 
     #[test]
+    fn a_volume_that_grew_earlier_is_not_stopped_when_others_fill_the_disk() {
+        use DiskPressure::{Hard, Soft};
+        let mut growth = VolumeGrowth::default();
+        let evictions = [(0, Soft), (250, Soft), (251, Hard), (300, Hard)].map(|(mebibytes, pressure)| {
+            let sizes = BTreeMap::from([(ObjectId::from_parts(1, 1), mebibytes << 20)]);
+            growth.observe(&sizes, pressure);
+            growth.evict(&sizes, 1 << 30).is_some()
+        });
+        assert_eq!(evictions, [false, false, false, true]);
+    }
+
+    #[test]
     fn only_a_volume_that_grows_into_the_reserve_is_stopped() {
         let [large, growing] = [1, 2].map(|number| ObjectId::from_parts(number, 1));
         let mut growth = VolumeGrowth::default();
-        growth.observe(&BTreeMap::new(), false);
+        growth.observe(&BTreeMap::new(), DiskPressure::None);
         let mut step = |mebibytes: [u64; 2]| {
             let sizes =
                 [large.clone(), growing.clone()].into_iter().zip(mebibytes.map(|size| size << 20)).collect();
-            growth.observe(&sizes, true);
+            growth.observe(&sizes, DiskPressure::Hard);
             growth.evict(&sizes, 1 << 30).map(|(set, _)| set)
         };
         assert_eq!(step([50_000, 10]), None, "a recovery has filled the disk");

@@ -1,10 +1,11 @@
 //! Measures what apps have on the host's disk, and carries out [evictions](crate::disk::eviction).
 
+use crate::disk::deleted_files::DeletedFiles;
 use crate::disk::ephemeral::EphemeralStorage;
 use crate::disk::eviction::{EphemeralGrowth, VolumeGrowth};
 use crate::disk::monitor::VolumeUsage;
 use crate::disk::{DiskPressure, DiskSpace};
-use crate::folder_usage::{deleted_files, disk_usage, readable_usage};
+use crate::folder_usage::{disk_usage, readable_usage};
 use crate::instance::HostContext;
 use crate::state::InstanceRecord;
 use atoll_model::size::format_size;
@@ -85,7 +86,7 @@ async fn check(
     let folders = volumes.iter().filter(|volume| volume.is_on_data_disk && volume.image_bytes.is_none());
     let mut sizes =
         BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));
-    growth.observe(&sizes, space.pressure() > DiskPressure::None);
+    growth.observe(&sizes, space.pressure());
     let owners = BTreeMap::from_iter(
         writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))),
     );
@@ -118,16 +119,12 @@ async fn evict(context: &HostContext, victim: &InstanceRecord, cause: String) {
 fn measure_writers(context: &HostContext) -> Vec<(InstanceRecord, u64)> {
     let disk = device(&context.storage.data_dir);
     let is_tight = DiskPressure::at(&context.storage.data_dir) > DiskPressure::None;
-    let deleted = disk.filter(|_| is_tight).map(deleted_files).unwrap_or_default();
+    let deleted = disk.filter(|_| is_tight).map(DeletedFiles::find).unwrap_or_default();
     Vec::from_iter(context.running_instances().into_iter().map(|record| {
         let own = EphemeralStorage::new(&context.folder_of(&record.instance), &record).written_bytes(&record);
-        let layers = record
-            .container_folders
-            .iter()
-            .filter(|folder| device(folder) == disk)
-            .map(|folder| disk_usage(folder));
-        let deleted = deleted.iter().filter(|(groups, _)| groups.contains(record.instance.as_str()));
-        let bytes = layers.chain(deleted.map(|(_, bytes)| *bytes)).fold(own, u64::saturating_add);
+        let layers = record.container_folders.iter().filter(|folder| device(folder) == disk);
+        let nameless = disk.map(|disk| deleted.bytes_of(&record, disk, layers.clone().next().is_some()));
+        let bytes = layers.map(|folder| disk_usage(folder)).chain(nameless).fold(own, u64::saturating_add);
         (record, bytes)
     }))
 }
