@@ -1,7 +1,9 @@
 //! Gives hosts access to the files of a repository with backups.
 
 use crate::tasks::backups::{Repositories, RepositoryLocation};
-use atoll_backup::{FileName, Folder, HttpError, NewFile, PresignedRequest, Range, RepositoryFileKind};
+use atoll_backup::{
+    FileName, Folder, HttpError, NewFile, PresignedRequest, Range, Replica, RepositoryFileKind,
+};
 use atoll_model::NodeName;
 use atoll_wire::node::{
     FileAction, FileList, Ready, RepositoryReply, RepositoryRequest, SignedRequest, StoredFile, file_action,
@@ -40,6 +42,7 @@ pub(super) async fn serve(
     let repository = repositories.permitted(host, action.ticket);
     let repository = repository
         .ok_or_else(|| Status::permission_denied("control waits for no backup with this ticket"))?;
+    check_room(repositories, &repository, &action).await?;
     let place = repositories.place.clone();
     let (sender, replies) = mpsc::channel(PIECES);
     tokio::spawn(async move {
@@ -57,6 +60,23 @@ pub(super) async fn serve(
         }
     });
     Ok(ReceiverStream::new(replies))
+}
+
+/// Only packs are refused: the removal of backups writes the other kinds of files too.
+async fn check_room(
+    repositories: &Repositories,
+    repository: &str,
+    action: &FileAction,
+) -> Result<(), Status> {
+    let is_pack = action.kind() == file_action::Kind::Write && named(action)?.0 == RepositoryFileKind::Data;
+    let Some(folder) =
+        repositories.place.folder().filter(|_| is_pack).map(|folder| Replica(folder.to_owned()))
+    else {
+        return Ok(());
+    };
+    let (reserve, repository, bytes) =
+        (repositories.reserve.clone(), repository.to_owned(), action.length.into());
+    on_disk(move || reserve.admit(&repository, bytes, folder.room()?)).await
 }
 
 /// The kind of files, and the file, of an action.

@@ -4,6 +4,7 @@ mod direct;
 mod lease;
 mod listing;
 mod replication;
+mod reserve;
 mod sharing;
 
 pub(crate) use lease::{Lease, LeaseStatus, MoveMoment};
@@ -92,6 +93,7 @@ pub(crate) struct Repositories {
     key: Arc<hmac::Key>,
     scanned: Arc<Mutex<BTreeSet<ClusterName>>>,
     pub queue: BackupQueue,
+    pub reserve: reserve::ReserveUsage,
     pub store_age: watch::Sender<StoreAge>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
@@ -131,6 +133,7 @@ impl Repositories {
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             queue: BackupQueue::default(),
+            reserve: reserve::ReserveUsage::default(),
             permits: Arc::default(),
             scanned: Arc::default(),
             next_location: Arc::default(),
