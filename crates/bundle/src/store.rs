@@ -156,9 +156,21 @@ impl Store {
 
     /// Checks whether the disk has room for `bytes` more, besides what is kept free.
     pub fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+        self.check_free(self.keep_free.saturating_add(bytes))
+    }
+
+    /// The same for a copy of stored files. A small one may take some of what is kept free, so that apps still start.
+    pub(crate) fn check_room_for_copy(&self, bytes: u64) -> Result<(), StoreError> {
+        if bytes <= self.keep_free / 16 {
+            self.check_free(self.keep_free / 8)
+        } else {
+            self.check_room(bytes)
+        }
+    }
+
+    fn check_free(&self, bytes: u64) -> Result<(), StoreError> {
         let disk = rustix::fs::statvfs(&self.root).map_err(io::Error::from)?;
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if free < self.keep_free.saturating_add(bytes) { Err(StoreError::Full) } else { Ok(()) }
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes { Err(StoreError::Full) } else { Ok(()) }
     }
 
     /// Removes a content that does not match its digest.

@@ -41,7 +41,10 @@ pub enum UnpackError {
 /// Creates the folder `name` in `above` and fills it. What was there before is removed. The folder appears complete or
 /// not at all. Each content is checked while it is copied.
 pub fn unpack(list: &List, store: &Store, above: &Path, name: &str) -> Result<(), UnpackError> {
-    if let Err(StoreError::Full) = store.check_room(list.size()) {
+    // A copy in place of an earlier one, as after a reboot, takes no further room.
+    if !above.join(name).exists()
+        && let Err(StoreError::Full) = store.check_room_for_copy(list.size())
+    {
         return Err(UnpackError::Full(list.size()));
     }
     let fresh = format!("{name}.new");
@@ -306,5 +309,7 @@ mod tests {
             Err(UnpackError::Full(_))
         ));
         assert_eq!(fs::read_dir(fixture.above()).unwrap().count(), 0);
+        fixture.unpack().unwrap();
+        unpack(&fixture.list, &store, &fixture.above(), "files").expect("it replaces a copy");
     }
 }
