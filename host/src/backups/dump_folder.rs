@@ -12,7 +12,7 @@ use std::{fs, io};
 
 const VARIABLE: &str = "ATOLL_DUMP_DIR";
 /// Within the service's first volume.
-const NAME: &str = "atoll-dump";
+pub(crate) const NAME: &str = "atoll-dump";
 /// Its name after a restore, so that the next backup leaves it to its owner.
 pub(crate) const RESTORED_NAME: &str = "atoll-restored-dump";
 

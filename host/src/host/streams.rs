@@ -28,13 +28,7 @@ impl HostView {
             return Err("it sleeps: the next request wakes it".to_owned());
         }
         if shown.view.pid == 0 {
-            let advice = match shown.saved.volumes {
-                Some(_) => {
-                    ". To repair its volumes, see \"Repair the files of a service that crashes\" in the volumes guide"
-                }
-                None => "",
-            };
-            return Err(format!("its program does not run now; it is {}{advice}", shown.view.state.as_str()));
+            return Err(format!("its program does not run now; it is {}", shown.view.state.as_str()));
         }
         let is_container = shown.saved.spec.image.is_some();
         let network =

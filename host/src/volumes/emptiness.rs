@@ -1,6 +1,7 @@
 //! Keeps backups of emptied volumes from replacing those with their data.
 
 use super::{Identity, VolumeError, Volumes, disk};
+use crate::backups::dump_folder;
 use crate::folder_usage::has_data;
 use atoll_model::{ObjectId, VolumeName};
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ impl Volumes {
         }
         let excluded = Vec::from_iter(exclude.iter().map(|path| folder.join(path)));
         let included = with_data(&folder, &names, &excluded);
+        let complete = with_own_data(&folder, &included);
         // Beside other data, such as a dump, a volume with only excluded files is intended.
         let left_out = if included.is_empty() { with_data(&folder, &names, &[]) } else { BTreeSet::new() };
 
@@ -42,7 +44,7 @@ impl Volumes {
         if before.had_data && !has_backups {
             now.with_data.clear();
         }
-        now.with_data.extend(included.iter().cloned());
+        now.with_data.extend(complete.iter().cloned());
         if now != before
             && let Err(cause) = now.update(&folder)
             // A full volume must still be backed up. The next backup stores its identity.
@@ -51,14 +53,14 @@ impl Volumes {
             return Err(disk(&folder)(cause));
         }
         let is_lacking = |name: &&VolumeName| now.with_data.contains(*name) || left_out.contains(*name);
-        Ok(names.difference(&included).filter(is_lacking).map(ToString::to_string).collect())
+        Ok(names.difference(&complete).filter(is_lacking).map(ToString::to_string).collect())
     }
 
     /// Gives restored volumes their identity. Blocks.
     pub(crate) fn identify_restored(&self, set: &ObjectId) -> Result<(), VolumeError> {
         let folder = self.folder_of(set);
         let identity = Identity::of_folder(set, &folder).map_err(disk(&folder))?;
-        let identity = Identity { with_data: with_data(&folder, &identity.names, &[]), ..identity };
+        let identity = Identity { with_data: with_own_data(&folder, &identity.names), ..identity };
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         identity.write(&folder).map_err(disk(&folder))
     }
@@ -66,4 +68,12 @@ impl Volumes {
 
 fn with_data(folder: &Path, names: &BTreeSet<VolumeName>, excluded: &[PathBuf]) -> BTreeSet<VolumeName> {
     names.iter().filter(|name| has_data(&folder.join(name.as_str()), excluded)).cloned().collect()
+}
+
+/// Dumps don't count here: that of an empty database is no empty file.
+fn with_own_data(folder: &Path, names: &BTreeSet<VolumeName>) -> BTreeSet<VolumeName> {
+    let dumps_of = |name: &VolumeName| {
+        [dump_folder::NAME, dump_folder::RESTORED_NAME].map(|dump| folder.join(name.as_str()).join(dump))
+    };
+    with_data(folder, names, &Vec::from_iter(names.iter().flat_map(dumps_of)))
 }

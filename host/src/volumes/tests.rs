@@ -123,6 +123,9 @@ fn a_backup_names_each_volume_whose_data_it_lacks() {
     volumes.identify_restored(&claim.set).unwrap();
     write("data/rows", "");
     assert_eq!([false, true].map(|has_backups| check(has_backups, "").unwrap()), ["data", "data"]);
+    fs::create_dir(volumes.folder_of(&claim.set).join("data/atoll-dump")).unwrap();
+    write("data/atoll-dump/all.sql", "-- no tables");
+    assert_eq!(check(true, "").unwrap(), "data");
 }
 
 #[test]

@@ -87,9 +87,12 @@ pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
         }
         let (asked, others): (Vec<_>, Vec<_>) =
             sets.into_iter().partition(|set| request.volumes.contains(&set.id));
-        Ok(match asked.iter().filter(|set| result_of(set).is_none()).count() {
-            0 => Ok((asked, others)),
-            left => Err(format!("backing up volumes: {left} of {} left", asked.len())),
+        let left = Vec::from_iter(asked.iter().filter(|set| result_of(set).is_none()).map(name));
+        Ok(match left.first() {
+            None => Ok((asked, others)),
+            Some(first) => {
+                Err(format!("backing up volumes: {} of {} left, such as {first}", left.len(), asked.len()))
+            }
         })
     });
     let (asked, others) = ended.await?;

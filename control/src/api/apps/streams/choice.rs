@@ -22,13 +22,17 @@ pub(super) fn choose(
     }
     placements.sort_by(|a, b| (a.placed_ms, &a.instance).cmp(&(b.placed_ms, &b.instance)));
     let count = placements.len();
+    let advice = match placements.iter().any(|placement| placement.volumes.is_some()) {
+        true => ". The volumes guide says how to repair the files of a service that crashes",
+        false => "",
+    };
     let healthy = placements.into_iter().find(|placement| state(placement) == Some(InstanceState::Healthy));
     healthy.ok_or_else(|| {
         let detail = match count {
             0 => format!("{service} has no instance now"),
             _ => format!(
                 "none of the {count} instances of {service} is healthy; `atoll instances` lists them, and \
-                 `--instance` picks one"
+                 `--instance` picks one{advice}"
             ),
         };
         Problem::conflict("no-instance", "There is no instance", detail)
