@@ -236,6 +236,7 @@ impl DesiredState {
             min_healthy_ms: revision.spec.min_healthy_ms,
             grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
             has_volumes: !revision.spec.volumes.is_empty(),
+            may_cluster: revision.spec.network_identity,
             requirements: Requirements::of(&revision.spec),
             stops_first: fencing::stops_first(&revision.spec) || fails_alone,
             regions: effective_regions::relocate(regions, &service.region_map, &revision.spec, &volumes),

@@ -51,6 +51,8 @@ pub(crate) struct Target {
     pub stops_first: bool,
     /// Whether instances have volumes, so that they run where their data is.
     pub has_volumes: bool,
+    /// Whether the instances of all regions can form a cluster, so that only one with volumes may pause at a time.
+    pub may_cluster: bool,
     pub requirements: Requirements,
     /// Wanted instances in each region.
     pub regions: BTreeMap<RegionName, u32>,
@@ -208,6 +210,13 @@ fn plan_service(
         *want == 0 || (situation.can_start(service, region) && !situation.lacks_engine(service, region))
     });
     let mut actions = data::confirmations(service, situation);
+    let may_cluster = service.target.as_ref().is_some_and(|target| target.may_cluster);
+    let mut pausing = BTreeSet::from_iter(
+        sorted
+            .iter()
+            .filter(|(_, _, here)| may_cluster && here.has_pause(service, situation))
+            .map(|(region, ..)| *region),
+    );
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
         here.drain_surplus(service, want as usize, situation, &mut actions);
@@ -230,8 +239,12 @@ fn plan_service(
             None => false,
         };
         if has_volumes && !stops_first {
+            let (has_turn, count) = (pausing.iter().all(|other| *other == region), actions.len());
             if !has_placed {
-                here.replace_with_data(service, want as usize, situation, &mut actions);
+                here.replace_with_data(service, want as usize, has_turn, situation, &mut actions);
+            }
+            if may_cluster && (has_placed || actions.len() > count) {
+                pausing.insert(region);
             }
         } else if stops_first {
             if has_hosts {

@@ -49,6 +49,7 @@ pub(super) struct Simulation {
     /// Whether only one revision may run at a time.
     pub(super) stops_first: bool,
     pub(super) has_volumes: bool,
+    pub(super) may_cluster: bool,
     pub(super) grace_ms: u64,
     pub(super) volumes: Vec<VolumeSet>,
     /// The volumes whose data is on a host's disk.
@@ -102,6 +103,7 @@ impl Simulation {
             restart: None,
             stops_first: false,
             has_volumes: false,
+            may_cluster: false,
             grace_ms: 0,
             volumes: Vec::new(),
             on_disk: BTreeSet::new(),
@@ -127,6 +129,7 @@ impl Simulation {
                 grace_ms: self.grace_ms,
                 stops_first: self.stops_first,
                 has_volumes: self.has_volumes,
+                may_cluster: self.may_cluster,
                 requirements: Requirements::new(Runtime::Container),
                 regions,
             }),

@@ -49,6 +49,25 @@ fn the_old_instance_serves_until_the_new_one_has_its_image() {
 }
 
 #[test]
+fn a_cluster_across_regions_keeps_its_quorum() {
+    let serving =
+        |s: &Simulation| ["ams", "fra", "sin"].map(|region| s.serving(region)).iter().sum::<usize>();
+    for (behaviour, drain_ms, succeeds) in [
+        (Behaviour::Works, 500, true),
+        (Behaviour::Pulls(40_000), 200_000, true),
+        (Behaviour::Exits(300), 500, false),
+    ] {
+        let mut simulation = Simulation::new(&[("ams1-a", "ams"), ("fra1-a", "fra"), ("sin1-a", "sin")]);
+        (simulation.has_volumes, simulation.may_cluster, simulation.drain_ms) = (true, true, drain_ms);
+        simulation.target = Some((1, regions(&[("ams", 2), ("fra", 1), ("sin", 2)])));
+        simulation.until(10_000, |s| s.settled(1));
+        let cause = deploy(&mut simulation, behaviour, |s| assert!(serving(s) >= 4, "{:#?}", s.log));
+        assert_eq!(cause.is_none(), succeeds, "{cause:?}");
+        simulation.until(60_000, |s| serving(s) == 5);
+    }
+}
+
+#[test]
 fn files_that_never_arrive_stop_nothing() {
     let mut simulation = database(1);
     let before = simulation.placements.clone();

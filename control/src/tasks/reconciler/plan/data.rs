@@ -70,11 +70,30 @@ impl InRegion<'_> {
         actions.extend(stopped.map(|placement| Action::drain(placement, "more than wanted")));
     }
 
-    /// Stops old instances whose successors are prepared, and places the next successor once the new ones run.
+    /// Whether an instance is taking over its volumes. One that is lost, or has long failed, holds up no other region.
+    pub(super) fn has_pause(&self, service: &DesiredService, situation: &Situation<'_>) -> bool {
+        let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
+        let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(grace_ms);
+        self.new.iter().any(|new| {
+            let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref()) else {
+                return false;
+            };
+            let is_recent = situation.now_ms.saturating_sub(set.used_ms.max(new.placed_ms)) <= deadline_ms;
+            situation.world.is_alive(&new.host)
+                && !situation.is_proven(service, new)
+                && (is_recent
+                    || situation.memory.is_healthy(&new.instance)
+                    || service.predecessors(new).next().is_some())
+        })
+    }
+
+    /// Stops old instances whose successors are prepared, and places the next successor once the new ones run. A healthy
+    /// instance gets one only in its region's turn.
     pub(super) fn replace_with_data(
         &self,
         service: &DesiredService,
         want: usize,
+        has_turn: bool,
         situation: &Situation<'_>,
         actions: &mut Vec<Action>,
     ) {
@@ -116,7 +135,9 @@ impl InRegion<'_> {
             let is_repair = service.condemned.contains(&old.revision) && situation.can_repair_on(&old.host);
             is_usable(old) && (is_repair || situation.hosts(&old.region).any(|host| *host == old.host))
         };
-        let candidates = left.into_iter().filter(|old| can_start(old) && (may_go_on || has_failed(old)));
+        let candidates = left.into_iter().filter(|old| {
+            can_start(old) && ((may_go_on && (has_turn || !is_healthy(old))) || has_failed(old))
+        });
         // Unhealthy ones lose nothing by the pause.
         let next = candidates.min_by_key(|old| (is_healthy(old), &old.volumes));
         actions.extend(next.map(|old| Action::Place {
