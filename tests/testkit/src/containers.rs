@@ -109,7 +109,7 @@ impl Engine {
         write(
             "containers.conf",
             format!(
-                "[containers]\nnetns = \"none\"\n{limits}\n[engine]\nruntime = \"runc\"\nevents_logger = \"file\"\n"
+                "[containers]\nnetns = \"none\"\n{limits}\n[engine]\nruntime = \"runc\"\nexit_command_delay = 20\nevents_logger = \"file\"\n"
             ),
         );
         // `vfs` works on every file system, and copies the whole image for each container.
