@@ -3,6 +3,7 @@
 
 mod api;
 mod args;
+mod checkout;
 mod command_line;
 mod commands;
 mod contexts;

@@ -25,6 +25,11 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
             .map_err(|error| failure::io(format!("cannot write {}", old.file), &error))?;
         let changed = new.services.iter().filter(|(name, spec)| old.services.get(*name) != Some(spec));
         changes = changed.flat_map(|(name, spec)| consequences(name, spec)).collect();
+        changes.extend(new.builds.keys().map(|name| format!("{name}: its build gets a committed .env")));
+        let sites = new.sites.keys().filter(|name| !new.builds.contains_key(*name));
+        changes.extend(sites.map(|name| {
+            format!("{name}: files that git ignores are not published, unless its folder is generated")
+        }));
         out::note(&format!("converted {} to `manifest = {VERSION}`", old.file));
         changes.iter().for_each(|change| out::note(&format!("  {change}")));
         out::note("then run `atoll deploy`; `network_identity = false` keeps a service as it is");

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// uploads nothing, and builds only on this machine.
 pub(super) async fn upload(api: &Api, manifest: &Manifest, options: BuildOptions) -> Outcome<CompiledApp> {
     let modules = filters::bundles(manifest)?;
-    let mut packed = pack_files(manifest).await?;
+    let mut packed = pack_files(manifest, options.is_pushed).await?;
     packed.built = build_all(api, manifest, options).await?;
     add_results(api, manifest, &mut packed, options.dry_run).await?;
     let packed = pack_containers(manifest, packed).await?;
@@ -93,7 +93,7 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
 }
 
 /// Packs each service's files. Services with the same list share a bundle.
-async fn pack_files(manifest: &Manifest) -> Outcome<AllPacked> {
+async fn pack_files(manifest: &Manifest, is_pushed: bool) -> Outcome<AllPacked> {
     let mut all = Bundles::new();
     let mut known: Vec<(&Files, Arc<PackedBundle>)> = Vec::new();
     for (service, files) in &manifest.files {
@@ -116,7 +116,12 @@ async fn pack_files(manifest: &Manifest) -> Outcome<AllPacked> {
     }
     for (service, folder) in manifest.sites.iter().filter(|(site, _)| !manifest.builds.contains_key(*site)) {
         let (top, folder) = (manifest.folder.clone(), folder.clone());
-        let packed = tokio::task::spawn_blocking(move || site::bundle(&top, &folder)).await;
+        let ignored = match manifest.version {
+            _ if is_pushed => site::IgnoredFiles::Committed,
+            1 => site::IgnoredFiles::Published,
+            _ => site::IgnoredFiles::LeftOut,
+        };
+        let packed = tokio::task::spawn_blocking(move || site::bundle(&top, &folder, ignored)).await;
         let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
         let packed = packed.map_err(|error| wrong_key(manifest, service, "static", &error))?;
         all.insert(service.clone(), Arc::new(packed));
@@ -271,7 +276,7 @@ mod tests {
         std::fs::write(folder.path().join("web"), "#!/bin/sh\n").unwrap();
         let plan = async |more: &str| {
             let manifest = manifest(folder.path(), more);
-            pack_files(&manifest).await.map(|packed| with_bundles(&manifest, &packed))
+            pack_files(&manifest, false).await.map(|packed| with_bundles(&manifest, &packed))
         };
         let run = "run = [\"./web\"]\nfiles = [\"web\", \"static/\"]";
         let why = plan(run).await.unwrap_err();

@@ -7,8 +7,7 @@ use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
 use atoll_os::text;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
-use std::collections::{HashMap, HashSet};
-use std::fs::Metadata;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 /// What belongs to a source besides its ignore files.
@@ -16,8 +15,10 @@ use std::path::{Path, PathBuf};
 pub struct SourceRules {
     /// The top of the repository, from which `.gitignore` files apply. `None`: none does, as all files are committed.
     pub git_root: Option<PathBuf>,
-    /// Files in the context that git tracks although it ignores them.
+    /// Files in the context that git tracks although it ignores them, and the `.env` files that it tracks.
     pub tracked: Vec<String>,
+    /// Whether a committed `.env` is packed.
+    pub takes_dotenv: bool,
     /// Whether the build installs dependencies, so that `node_modules` stays out.
     pub installs: bool,
     /// The Dockerfile, which is packed beside the context.
@@ -28,7 +29,7 @@ pub struct SourceRules {
 /// named in [`PackedBundle::passed`].
 pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, PackError> {
     let mut filter = SourceFilter::new(context, rules)?;
-    let mut found = find(context, &mut |path, facts| filter.keeps(path, facts))?;
+    let mut found = find(context, &mut |path, facts| filter.keeps(path, facts.is_dir()))?;
     let packed: HashSet<String> = found
         .entries
         .iter()
@@ -57,6 +58,27 @@ pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, 
     let mut bundle = found.into_bundle(context)?;
     bundle.passed.extend(strays.iter().map(|link| link.path().to_owned()));
     Ok(bundle)
+}
+
+/// Those of some files in a canonical `context` that git ignores, unless `.atollignore` takes them in.
+pub fn ignored_by_git<'p>(
+    context: &Path,
+    rules: &SourceRules,
+    files: impl IntoIterator<Item = &'p str>,
+) -> Result<BTreeSet<&'p str>, PackError> {
+    let mut filter = SourceFilter { docker: Vec::new(), ..SourceFilter::new(context, rules)? };
+    let (mut seen, mut ignored) = (HashSet::new(), BTreeSet::new());
+    for file in files {
+        for folder in file.match_indices('/').map(|(end, _)| &file[..end]) {
+            if seen.insert(folder) && !filter.keeps(folder, true)? {
+                filter.entered.insert(context.join(folder));
+            }
+        }
+        if !filter.keeps(file, false)? {
+            ignored.insert(file);
+        }
+    }
+    Ok(ignored)
 }
 
 struct SourceFilter<'a> {
@@ -118,20 +140,23 @@ impl<'a> SourceFilter<'a> {
         Ok(())
     }
 
-    fn keeps(&mut self, path: &str, facts: &Metadata) -> Result<bool, PackError> {
-        let (place, is_folder) = (self.context.join(path), facts.is_dir());
+    fn keeps(&mut self, path: &str, is_folder: bool) -> Result<bool, PackError> {
+        let place = self.context.join(path);
         let name = path.rsplit('/').next().unwrap_or(path);
         let is_installed =
             || (name == "node_modules" && self.rules.installs) || place.join(VENV_MARK).is_file();
-        let is_kept = name != ".env"
-            && match self.own.matched_path_or_any_parents(&place, is_folder) {
-                Match::Ignore(_) => false,
-                Match::Whitelist(_) => true,
-                Match::None if is_folder && is_installed() => false,
-                Match::None => {
-                    self.docker_keeps(path, &place, is_folder) && self.git_keeps(path, &place, is_folder)
-                }
-            };
+        let is_committed = self.rules.git_root.is_none() || self.tracked.contains(path);
+        let is_kept = match self.own.matched_path_or_any_parents(&place, is_folder) {
+            Match::Ignore(_) => false,
+            // A rule for its folder is not meant for a file of secrets.
+            Match::Whitelist(rule) if rule.original().ends_with(".env") => true,
+            _ if name == ".env" && !(self.rules.takes_dotenv && is_committed) => false,
+            Match::Whitelist(_) => true,
+            Match::None if is_folder && is_installed() => false,
+            Match::None => {
+                self.docker_keeps(path, &place, is_folder) && self.git_keeps(path, &place, is_folder)
+            }
+        };
         if is_kept && is_folder && self.rules.git_root.is_some() {
             self.enter(&place)?;
         }
@@ -212,7 +237,13 @@ mod tests {
         }
         std::os::unix::fs::symlink("/etc/hostname", top.join("app/outside")).unwrap();
         let tracked = tracked.iter().map(|path| (*path).to_owned()).collect();
-        let rules = SourceRules { git_root: Some(top.clone()), tracked, installs: true, dockerfile: None };
+        let rules = SourceRules {
+            git_root: Some(top.clone()),
+            tracked,
+            takes_dotenv: true,
+            installs: true,
+            dockerfile: None,
+        };
         let bundle = pack_source(&top.join("app"), &rules).unwrap();
         let paths = bundle.list.entries().iter().filter_map(|entry| entry.path().strip_prefix("source/"));
         paths.filter(|path| !path.ends_with("ignore")).collect::<Vec<_>>().join(" ")
@@ -230,8 +261,22 @@ mod tests {
         assert_eq!(packed(&[(".dockerignore", "*.md\nlib/..//dist\nlib/{c,d}\n.")], &[]), "lib/b.md lib/c");
         assert_eq!(packed(&[(".dockerignore", "*\n!lib/c\n!dist")], &[]), "dist/x dist/y lib/c");
         assert_eq!(
-            packed(&[(".gitignore", "dist/*"), (".atollignore", "!dist/\nlib\n!.env")], &[]),
+            packed(&[(".gitignore", "dist/*"), (".atollignore", "!dist/\nlib")], &[]),
             "a.md dist/x dist/y"
         );
+    }
+
+    #[test]
+    fn a_dotenv_file_is_packed_only_if_it_is_committed_or_named() {
+        for (own, tracked, expected) in
+            [("!*", "a.md", ""), ("!lib/", ".env", ".env"), ("!lib/.env", "a.md", "lib/.env")]
+        {
+            let all = packed(&[(".atollignore", own)], &[tracked]);
+            assert_eq!(
+                String::from_iter(all.split(' ').filter(|path| path.ends_with(".env"))),
+                expected,
+                "{own}"
+            );
+        }
     }
 }

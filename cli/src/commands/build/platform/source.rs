@@ -1,13 +1,14 @@
 //! Packs the source of a build.
 
+use crate::checkout;
 use crate::commands::build::{ScratchFolder, fault, inputs};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_bundle::{PackedBundle, SourceRules, pack_source};
 use atoll_manifest::{Build, Manifest};
 use atoll_model::ServiceName;
+use atoll_model::build::SOURCE_FOLDER;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 /// Returns the bundle, and the folder that has its generated Dockerfile.
 pub(super) async fn pack(
@@ -22,16 +23,12 @@ pub(super) async fn pack(
         path.canonicalize().map_err(|error| failure::io(format!("cannot read {}", path.display()), &error))
     };
     let (context, dockerfile) = (resolved(&context)?, dockerfile.as_deref().map(resolved).transpose()?);
-    let mut rules = SourceRules { installs: build.install.is_some(), dockerfile, ..SourceRules::default() };
-    let top = manifest.folder.clone();
+    let (top, installs, takes_dotenv) =
+        (manifest.folder.clone(), build.install.is_some(), manifest.version > 1);
+    let has_dotenv = context.join(".env").is_file();
     let packed = tokio::task::spawn_blocking(move || {
-        if !is_pushed {
-            let repository = context.ancestors().find(|folder| folder.join(".git").exists());
-            let without_git = if context.starts_with(&top) { &top } else { &context };
-            rules.git_root = Some(repository.unwrap_or(without_git).to_owned());
-            rules.tracked = repository.map(|_| tracked_and_ignored(&context)).unwrap_or_default();
-        }
-        pack_source(&context, &rules)
+        let of_git = if is_pushed { SourceRules::default() } else { checkout::rules(&top, &context) };
+        pack_source(&context, &SourceRules { takes_dotenv, installs, dockerfile, ..of_git })
     });
     let packed = packed.await.map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))?;
     let packed = packed.map_err(|error| {
@@ -48,14 +45,11 @@ pub(super) async fn pack(
             "{service}  left out {first}{rest}: sockets, pipes and links that leave the source are not uploaded"
         ));
     }
+    let dotenv = format!("{SOURCE_FOLDER}/.env");
+    if has_dotenv && packed.list.entries().iter().all(|entry| entry.path() != dotenv) {
+        out::note(&format!(
+            "{service}  left out .env: give a build its variables in `build.args`, or upload the file with `!.env` in .atollignore"
+        ));
+    }
     Ok((packed, scratch))
-}
-
-/// The files below a folder that are committed although `.gitignore` matches them. None if git is not installed.
-fn tracked_and_ignored(folder: &Path) -> Vec<String> {
-    let mut git = Command::new("git");
-    git.args(["-c", "core.fsmonitor=false", "ls-files", "-z", "--cached", "--ignored", "--exclude-standard"]);
-    let listed =
-        git.current_dir(folder).stdin(Stdio::null()).output().map(|output| output.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&listed).split_terminator('\0').map(str::to_owned).collect()
 }
