@@ -44,11 +44,11 @@ pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Pro
     }
     let text = include_str!("settings.py.in").replace("@settings@", &settings).replace("@secret@", secret);
     program.generated.push(GeneratedFile { path: format!("{MODULE}.py"), text });
-    if code.lines().any(|line| line.starts_with("DEBUG = True")) {
-        program = program.note(format!(
-            "warning: {settings} has DEBUG = True, so error pages show code and settings to everyone: set DEBUG = False \
-             in {MODULE}.py"
-        ));
+    if code.contains("MEDIA_ROOT") {
+        program = program.note(
+            "warning: uploads in MEDIA_ROOT are kept only if the service has the volume `data`, and without DEBUG, \
+             `static()` does not serve them: see the Django guide",
+        );
     }
     Some(program)
 }
@@ -100,7 +100,7 @@ mod tests {
                     "requirements.txt gunicorn whitenoise",
                     "collectstatic",
                     "from shop.settings import *",
-                    "DEBUG = True",
+                    "\nDEBUG = False",
                     "!release_command",
                 ],
             ),
