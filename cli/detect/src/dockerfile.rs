@@ -2,7 +2,7 @@
 
 use crate::ContainerEngine;
 use crate::folder::Folder;
-use crate::program::Program;
+use crate::program::{Program, Sqlite};
 use atoll_manifest::Build;
 
 pub(crate) fn name(folder: &Folder<'_>) -> Option<&'static str> {
@@ -16,12 +16,14 @@ pub(crate) fn detect(
     of_language: Option<Program>,
     engine: ContainerEngine,
 ) -> Program {
-    let Program { databases, secrets, release_command, .. } = of_language.unwrap_or_default();
+    let Program { databases, secrets, release_command, sqlite, .. } = of_language.unwrap_or_default();
     let mut program = Program {
         build: Some(Build { context: ".".to_owned(), ..Build::default() }),
         port: folder.read(name).as_deref().and_then(exposed_port),
         databases,
         secrets,
+        // The image knows nothing of a volume.
+        sqlite: sqlite.map(|_| Sqlite::InInstance),
         ..Program::new(format!("a {name}"))
     };
     if !release_command.is_empty() {
@@ -58,7 +60,13 @@ mod tests {
         let files = &[dockerfile, node, ("app.js", "")];
         check_with(
             ContainerEngine::Present,
-            &[(files, &["build = \".\"", "port = 5000", "Postgres", "!run ="])],
+            &[
+                (files, &["build = \".\"", "port = 5000", "Postgres", "!run ="]),
+                (
+                    &[dockerfile, ("bin/rails", ""), ("Gemfile", "gem 'sqlite3'")],
+                    &["to SQLite is lost", "!run ="],
+                ),
+            ],
         );
         check(&[
             (files, &["npm install", "Dockerfile is not used"]),

@@ -34,8 +34,9 @@ impl<'r> Folder<'r> {
         &self.path
     }
 
+    /// Its lines end with LF, whatever the file has.
     pub(crate) fn read(&self, name: &str) -> Option<String> {
-        self.repository.read(&join(&self.path, name))
+        Some(self.repository.read(&join(&self.path, name))?.replace("\r\n", "\n").replace('\r', "\n"))
     }
 
     pub(crate) fn read_toml(&self, name: &str) -> Option<toml::Table> {

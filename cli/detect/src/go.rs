@@ -13,7 +13,7 @@ const DRIVERS: &[(Database, &[&str])] = &[
 ];
 
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
-    let text = folder.read("go.mod")?;
+    let text = folder.read("go.mod").filter(|_| !is_hugo(folder))?;
     let directive =
         |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
     let module = directive("module ")?.trim_matches('"');
@@ -41,6 +41,12 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         &version.required,
         format!("golang:{}", version.tag),
     ))
+}
+
+/// Hugo keeps a site's themes in `go.mod`.
+pub(crate) fn is_hugo(folder: &Folder<'_>) -> bool {
+    folder.first(&["hugo.toml", "hugo.yaml", "hugo.json", "config/_default"]).is_some()
+        && folder.first(&["main.go", "cmd"]).is_none()
 }
 
 #[cfg(test)]

@@ -18,14 +18,18 @@ mod ruby;
 mod rust;
 mod site;
 mod version;
+mod warnings;
 mod write;
 
 pub use folder::Repository;
 pub use program::{Database, GeneratedFile, Program, Site};
 pub use project::{Project, Service};
+pub use warnings::warnings;
 
 use folder::Folder;
 use procfile::Procfile;
+
+type Provider = fn(&Folder<'_>) -> Option<Program>;
 
 /// What detection looks for, in this order.
 pub const LOOKED_FOR: &[&str] = &[
@@ -42,18 +46,10 @@ pub const LOOKED_FOR: &[&str] = &[
     "the same in each subfolder, and in those of apps/, services/ and packages/",
 ];
 /// The languages. Node comes after those whose apps often have a package.json for their assets.
-const PROVIDERS: &[fn(&Folder<'_>) -> Option<Program>] = &[
-    python::detect,
-    ruby::detect,
-    php::detect,
-    node::server,
-    go::detect,
-    rust::detect,
-    java::detect,
-    node::site,
-    site::detect,
-    node::dependencies,
-];
+const SERVERS: &[Provider] =
+    &[python::detect, ruby::detect, php::detect, node::server, go::detect, rust::detect, java::detect];
+/// What a folder without a server may be.
+const FALLBACKS: &[Provider] = &[node::site, site::detect, node::dependencies];
 /// Folders in which repositories keep several programs.
 const GROUPS: &[&str] = &["", "apps", "services", "packages"];
 /// Folders that belong to a program, and are none.
@@ -125,7 +121,8 @@ fn program(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> {
 
 fn of_language(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> {
     let procfile = Procfile::read(folder);
-    let mut found: Vec<Program> = PROVIDERS.iter().filter_map(|provider| provider(folder)).collect();
+    let mut found: Vec<Program> =
+        SERVERS.iter().chain(FALLBACKS).filter_map(|provider| provider(folder)).collect();
     // The sort is stable: the order of the providers decides among equals.
     found.sort_by_key(|program| (!procfile.runs_language_of(program), !program.starts()));
     let program = found.into_iter().next().unwrap_or_else(|| Program::new("a program"));
@@ -162,6 +159,13 @@ fn services_below(root: &Folder<'_>, engine: ContainerEngine) -> Vec<Service> {
     if found.iter().any(|service| FRONTS.contains(&service.name.as_str())) {
         for service in &mut found {
             service.public = FRONTS.contains(&service.name.as_str()) || service.program.site.is_some();
+        }
+    }
+    if found.iter().all(|service| !service.public || service.program.site.is_some()) {
+        for Service { name, program, .. } in found.iter_mut().filter(|service| !service.public) {
+            program.notes.push(format!(
+                "warning: the site's pages can't reach `{name}`: give it `public = true`, or a `[[host.route]]` for its paths"
+            ));
         }
     }
     found

@@ -25,6 +25,7 @@ const SITES: &[(&str, &str, &str, bool)] = &[
     ("@11ty/eleventy", "Eleventy", "_site", false),
     ("@docusaurus/core", "Docusaurus", "build", false),
     ("@sveltejs/adapter-static", "SvelteKit", "build", false),
+    ("@angular/core", "Angular", "dist", true),
     ("gatsby", "Gatsby", "public", false),
     ("parcel", "Parcel", "dist", true),
     ("react-scripts", "Create React App", "build", true),
@@ -76,6 +77,7 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
     let is_for_production = |line: &&str| {
         let line = line.split_once("cross-env ").map_or(*line, |(_, rest)| rest);
+        let line = line.trim_start_matches("npx ").trim_start_matches("@11ty/");
         !DEVELOPMENT_SERVERS
             .iter()
             .any(|start| line.split(' ').take(start.split(' ').count()).eq(start.split(' ')))
@@ -104,15 +106,40 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
 /// A site that a build makes, such as with Vite.
 pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
     let package = Package::read(folder)?;
-    package.script("build")?;
+    package.script("build").filter(|_| !lacks_adapter(folder))?;
     let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
     let named = config(folder, tool).and_then(|code| {
         let name = code.split_once("outDir")?.1.strip_prefix(':')?.trim_start().strip_prefix(['"', '\''])?;
         Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
     });
-    let output = named.filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
+    let output = named
+        .or_else(|| angular_output(folder))
+        .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
     let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
     Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+/// Whether SvelteKit would build for another platform.
+pub(crate) fn lacks_adapter(folder: &Folder<'_>) -> bool {
+    Package::read(folder).is_some_and(|package| {
+        package.uses("@sveltejs/kit")
+            && !package.uses("@sveltejs/adapter-node")
+            && !package.uses("@sveltejs/adapter-static")
+    })
+}
+
+/// The folder with the pages of a workspace's first application.
+fn angular_output(folder: &Folder<'_>) -> Option<String> {
+    let workspace = folder.read_json("angular.json")?;
+    let (name, project) =
+        workspace["projects"].as_object()?.iter().find(|(_, one)| one["projectType"] != "library")?;
+    let build = &project["architect"]["build"];
+    let path = &build["options"]["outputPath"];
+    let base =
+        path.as_str().or_else(|| path["base"].as_str()).map_or_else(|| format!("dist/{name}"), str::to_owned);
+    let is_application = build["builder"].as_str().is_some_and(|builder| builder.ends_with(":application"));
+    let below = path["browser"].as_str().unwrap_or(if is_application { "browser" } else { "" });
+    Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
 }
 
 /// The build alone, for the commands of a Procfile.
@@ -199,6 +226,28 @@ mod tests {
             (
                 &[vite, ("index.html", ""), ("src/index.js", "")],
                 &["static = \"dist\"", "spa = true", "npm run build"],
+            ),
+            (
+                &[package(
+                    r#"{"scripts":{"start":"npx @11ty/eleventy --serve","build":"a"},"dependencies":{"@11ty/eleventy":"3"}}"#,
+                )],
+                &["static = \"_site\""],
+            ),
+            (
+                &[
+                    package(
+                        r#"{"scripts":{"start":"ng serve","build":"ng build"},"dependencies":{"@angular/core":"20"}}"#,
+                    ),
+                    (
+                        "angular.json",
+                        r#"{"projects":{"a":{"architect":{"build":{"builder":"@angular/build:application"}}}}}"#,
+                    ),
+                ],
+                &["static = \"dist/a/browser\""],
+            ),
+            (
+                &[package(r#"{"dependencies":{"pg":"8","sqlite3":"5"}}"#), ("app.js", "")],
+                &["Postgres", "can use SQLite too"],
             ),
             (&[vite, ("vite.config.ts", "build: { outDir: './www' }")], &["static = \"www\""]),
             (

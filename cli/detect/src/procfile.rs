@@ -29,6 +29,13 @@ impl Procfile {
             let has_room = procfile.processes.len() < PROGRAMS_MAX;
             match process {
                 Some((name, line)) if name == "release" => procfile.release = Some(command_of_line(line)),
+                // Scalingo and Dokku run these once for each deploy.
+                Some((name, line)) if ["predeploy", "postdeploy"].contains(&name.as_str()) => {
+                    match procfile.release.is_some() || text.contains("release:") {
+                        true => procfile.unread.push(at + 1),
+                        false => procfile.release = Some(command_of_line(line)),
+                    }
+                }
                 Some((name, line))
                     if has_room && procfile.processes.iter().all(|(other, _)| *other != name) =>
                 {
@@ -119,6 +126,7 @@ mod tests {
                     "[service.work.build]",
                 ],
             ),
+            (&[("Procfile", "web: a\npostdeploy: ./up")], &["release_command = [\"./up\"]", "!postdeploy"]),
             (&[("Procfile", "bot: ./bot")], &["[service.bot]", "port = false", "files = ", "!public"]),
             (&[flask, ("app.py", ""), ("package.json", "{}"), ("Procfile", "web: node a.js")], &["!pip"]),
             (&[("Procfile", "web: a\nweb: b\nnonsense")], &["Procfile:2: not used", "Procfile:3: not used"]),

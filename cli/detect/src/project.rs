@@ -63,6 +63,11 @@ impl Project {
             let has_driver = program.databases.iter().any(|database| *database != Database::Redis);
             program.databases.retain(|database| added.contains(database));
             if program.databases.iter().any(|database| *database != Database::Redis) {
+                if program.sqlite == Some(Sqlite::InInstance) && !program.is_worker {
+                    program.notes.push(format!(
+                        "warning: `{name}` can use SQLite too, whose data is lost with an instance: check that it reads DATABASE_URL"
+                    ));
+                }
                 continue;
             }
             match program.sqlite {

@@ -78,13 +78,17 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     else {
         let module = modules.iter().find(|module| FILES.contains(&module.path.as_str()))?;
         let program = Program::new("Python").run(&["python3", &module.path]);
-        return Some(Program { port: port::of_source(&module.code), ..program });
+        return Some(Program {
+            port: port::of_source(&module.code),
+            sqlite: sqlite_of(&module.code),
+            ..program
+        });
     };
     let settings =
         ["config.py", "settings.py", "app/config.py", "app/__init__.py"].map(|name| folder.read(name));
     let code: String = settings.into_iter().flatten().chain([module.code.clone()]).collect();
     program.secrets.extend(variables_ending(&code, "SECRET_KEY").map(|name| (name.to_owned(), 50)));
-    program.sqlite = code.contains("sqlite:").then_some(Sqlite::InInstance);
+    program.sqlite = sqlite_of(&code);
     if packages.has("flask-migrate") && folder.has("migrations") {
         program.release_command = owned(&["flask", "db", "upgrade"]);
         program = program.variable("FLASK_APP", &module.name());
@@ -94,19 +98,33 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     Some(program)
 }
 
+fn sqlite_of(code: &str) -> Option<Sqlite> {
+    ["sqlite:", "import sqlite3", "import aiosqlite"]
+        .iter()
+        .any(|sign| code.contains(sign))
+        .then_some(Sqlite::InInstance)
+}
+
 fn application(module: &Module, packages: &mut Packages) -> Option<Program> {
     let target = |name: &str| literal(&format!("{}:{name}", module.name()));
     let is_asgi = packages.has("fastapi") && !packages.has("flask");
     let created = module.variable("create_app(");
-    if let Some(name) = module.variable("FastAPI(").or_else(|| created.filter(|_| is_asgi)) {
+    if let Some(name) = module
+        .variable("FastAPI(")
+        .or_else(|| module.of_factory("FastAPI("))
+        .or_else(|| created.filter(|_| is_asgi))
+    {
         packages.require("fastapi");
         packages.require("uvicorn");
         let run = ["uvicorn", &target(name), "--host", "127.0.0.1", "--port", "$PORT"];
         return Some(Program::new("FastAPI").run(&run));
     }
     let has_factory = module.code.contains("Flask(") && module.code.contains("\ndef create_app(");
-    if let Some(name) =
-        module.variable("Flask(").or(created).or_else(|| has_factory.then_some("create_app()"))
+    if let Some(name) = module
+        .variable("Flask(")
+        .or(created)
+        .or_else(|| module.of_factory("Flask("))
+        .or_else(|| has_factory.then_some("create_app()"))
     {
         packages.require("flask");
         packages.require("gunicorn");
@@ -146,6 +164,12 @@ impl Module {
         self.path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
     }
 
+    /// The global variable that holds the result of a function with this call.
+    fn of_factory(&self, call: &str) -> Option<&str> {
+        let function = self.code.split("\ndef ").skip(1).find(|function| function.contains(call))?;
+        self.variable(function.split_inclusive('(').next()?)
+    }
+
     /// The global variable that holds the result of a call.
     fn variable(&self, call: &str) -> Option<&str> {
         self.code.lines().find_map(|line| {
@@ -170,6 +194,10 @@ mod tests {
             "import flask\ndef create_app():\n    app = Flask(__name__)\n    k = os.environ['SECRET_KEY']";
         let migrate = ("requirements.txt", "Flask\nFlask_Migrate\ngunicorn\npsycopg2-binary");
         check(&[
+            (
+                &[("app.py", "import sqlite3\ndef make():\n    return FastAPI()\napi = make()")],
+                &["\"app:api\"", "to SQLite is lost"],
+            ),
             (
                 &[FLASK, ("requirements.txt", "Flask==3.0")],
                 &[r#"["gunicorn", "app:app""#, "-r requirements.txt gunicorn\n"],

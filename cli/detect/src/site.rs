@@ -1,11 +1,14 @@
 //! Static files that need no build.
 
-use crate::folder::Folder;
+use crate::folder::{Folder, join};
 use crate::program::{Program, Site};
+use crate::{PARTS, SERVERS};
+
+/// Maximum entries of a site's folder in which a server is looked for.
+const ENTRIES_MAX: usize = 1_000;
 
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
-    let below = [".", "public", "dist", "build", "out", "site", "_site", "www"];
-    let found = below.into_iter().find(|name| folder.below(name).has("index.html"))?;
+    let found = pages(folder).filter(|found| server_code(&folder.below(found)).is_none())?;
     let what = if found == "." { "static files".to_owned() } else { format!("static files in {found}/") };
     let mut program =
         Program { site: Some(Site { folder: found.to_owned(), spa: false }), ..Program::new(what) };
@@ -18,6 +21,38 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     Some(program)
 }
 
+/// Why a folder with pages and without a server of its own is not published.
+pub(crate) fn refusal(folder: &Folder<'_>) -> Option<String> {
+    let site =
+        folder.below(pages(folder).filter(|_| !has_server(folder) && crate::node::site(folder).is_none())?);
+    Some(format!(
+        "{} does not become a static site, because that would publish the source of {}: move the site's files into a \
+         folder of their own",
+        join(site.path(), "index.html"),
+        server_code(&site)?
+    ))
+}
+
+fn pages(folder: &Folder<'_>) -> Option<&'static str> {
+    let below = [".", "public", "dist", "build", "out", "site", "_site", "www"];
+    below.into_iter().find(|name| folder.below(name).has("index.html"))
+}
+
+/// The path of a PHP file or of a server, at most one folder down.
+fn server_code(site: &Folder<'_>) -> Option<String> {
+    site.names().into_iter().take(ENTRIES_MAX).find_map(|name| {
+        let entry = site.below(&name);
+        let inner = entry.names();
+        let is_server = !inner.is_empty() && !PARTS.contains(&name.as_str()) && has_server(&entry);
+        let script = inner.iter().find(|name| name.ends_with(".php")).map(|name| join(entry.path(), name));
+        script.or_else(|| (is_server || name.ends_with(".php")).then(|| entry.path().to_owned()))
+    })
+}
+
+fn has_server(folder: &Folder<'_>) -> bool {
+    SERVERS.iter().filter_map(|provider| provider(folder)).any(|program| program.starts())
+}
+
 #[cfg(test)]
 mod tests {
     use crate::tests::check;
@@ -26,6 +61,7 @@ mod tests {
     fn cases() {
         check(&[
             (&[("index.html", "")], &["static = \".\"", "!run ="]),
+            (&[("index.html", ""), ("backend/app.py", "")], &["[service.backend]", "!static ="]),
             (&[("dist/index.html", "")], &["static = \"dist\"", "!build"]),
             (&[("index.html", ""), ("package.json", "{")], &["no known build in package.json"]),
         ]);

@@ -94,6 +94,24 @@ fn libraries_are_no_programs() {
 }
 
 #[test]
+fn a_project_that_is_not_detected_gets_the_reason() {
+    let svelte = r#"{"scripts":{"build":"vite build"},"devDependencies":{"@sveltejs/kit":"2","vite":"7"}}"#;
+    for (files, reason) in [
+        (&[("index.html", ""), ("forms/contact.php", "")][..], "the source of forms/contact.php"),
+        (&[("www/index.html", ""), ("www/a.php", "")], "the source of www/a.php"),
+        (&[("package.json", "{\n\"a\": 1,\n}")], "trailing comma at line 3"),
+        (&[("Cargo.toml", "[package]\nname")], "at line 2"),
+        (&[("package.json", svelte)], "adapter-node"),
+        (&[("hugo.yaml", ""), ("go.mod", "module a")], "run `hugo`"),
+        (&[("netlify.toml", "")], "_redirects"),
+    ] {
+        assert_eq!(detect(&Files(files), ContainerEngine::Unknown), Err(UnknownProject), "{files:?}");
+        assert!(warnings(&Files(files)).concat().contains(reason), "{:?}", warnings(&Files(files)));
+    }
+    assert_eq!(warnings(&Files(FLASK)).concat(), "");
+}
+
+#[test]
 fn a_database_that_is_declined_is_left_to_the_user() {
     let mut project = detect(&Files(FLASK), ContainerEngine::Missing).unwrap();
     project.use_databases(&BTreeSet::new());

@@ -20,7 +20,7 @@ pub(super) fn read(
     variables: &mut Variables<'_>,
     notes: &mut Notes,
 ) -> Result<Vec<Assignment>, ImportError> {
-    let (mut lines, mut all) = (text.lines().zip(offset + 1..), Vec::new());
+    let (mut lines, mut all) = (text.lines().flat_map(|line| line.split('\r')).zip(offset + 1..), Vec::new());
     while let Some((first, line)) = lines.next() {
         let first = first.trim_start();
         if first.is_empty() || first.starts_with('#') {

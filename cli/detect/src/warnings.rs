@@ -1,0 +1,44 @@
+//! Says what a repository has that detection can't use.
+
+use crate::folder::{Folder, Repository};
+use crate::{go, node, site};
+
+/// Other platforms' files, and where their settings belong.
+const UNREAD: &[(&str, &str)] = &[
+    ("netlify.toml", "put its redirects and headers into the files `_redirects` and `_headers`"),
+    ("vercel.json", "put its redirects and headers into `[[host]]`, or a site's `_redirects` and `_headers`"),
+    ("app.json", "put its variables under `env`, and get its databases with `atoll add`"),
+];
+
+/// The reasons why [`crate::detect`] may find less than the user expects.
+#[must_use]
+pub fn warnings(repository: &dyn Repository) -> Vec<String> {
+    let root = Folder::root(repository);
+    let json = ["package.json", "composer.json"].into_iter().filter_map(|name| {
+        let error = serde_json::from_str::<serde_json::Value>(&root.read(name)?).err()?;
+        Some(format!("{name} is not valid JSON: {error}"))
+    });
+    let toml = ["pyproject.toml", "Pipfile", "Cargo.toml"].into_iter().filter_map(|name| {
+        let text = root.read(name)?;
+        let error = text.parse::<toml::Table>().err()?;
+        let line = text
+            .bytes()
+            .take(error.span().map_or(0, |span| span.start))
+            .filter(|byte| *byte == b'\n')
+            .count()
+            + 1;
+        Some(format!("{name} is not valid TOML: {} at line {line}", error.message()))
+    });
+    let unread = UNREAD
+        .iter()
+        .filter(|(name, _)| root.has(name))
+        .map(|(name, advice)| format!("{name} is not read: {advice}"));
+    let refusals = [
+        site::refusal(&root),
+        go::is_hugo(&root)
+            .then(|| "Hugo's build is not detected: run `hugo`, and set `static = \"public\"`".to_owned()),
+        node::lacks_adapter(&root)
+            .then(|| "SvelteKit needs @sveltejs/adapter-node or @sveltejs/adapter-static here".to_owned()),
+    ];
+    json.chain(toml).chain(unread).chain(refusals.into_iter().flatten()).collect()
+}
