@@ -19,7 +19,7 @@ use std::time::Duration;
 use template::DatabaseService;
 
 /// How long to wait for the platform: a manifest can be edited without one.
-const PLATFORM_WAIT: Duration = Duration::from_secs(5);
+pub(super) const PLATFORM_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(args: AddArgs, global: &Global) -> Outcome {
     let (name, summary) = add(&args, global).await?;
@@ -64,6 +64,9 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     replace(&args.file, &edited)
         .map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
     report(&manifest, &service, variable, &clients);
+    if variable == "DATABASE_URL" {
+        note_current_data(&manifest, &clients);
+    }
     note_hosts(&service, hosts.as_ref(), args.runtime.is_none() && args.image.is_none());
     let DatabaseService { name, region, image, .. } = &service;
     let summary = json!({
@@ -71,6 +74,21 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
         "clients": clients,
     });
     Ok((service.name, summary))
+}
+
+/// Warns where the app would go on with its present database, or find the new one empty.
+fn note_current_data(manifest: &Manifest, clients: &[ServiceName]) {
+    if manifest.folder.join("artisan").is_file() {
+        out::note(&format!(
+            "warning: Laravel 11 and later stay with SQLite until you rename that variable to DB_URL in {}, and set DB_CONNECTION",
+            manifest.file
+        ));
+    }
+    for name in clients.iter().filter(|name| !manifest.services[*name].volumes.is_empty()) {
+        out::note(&format!(
+            "warning: the new database starts empty: data in the volume of `{name}` is not copied to it"
+        ));
+    }
 }
 
 fn unchanged(manifest: &Manifest, why: &str) -> Failure {

@@ -17,6 +17,15 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
         LOOKED_FOR.iter().for_each(|sign| out::note(&format!("  {sign}")));
     }
     let databases = draft.databases();
+    // This command works without a platform too.
+    if let Ok(api) = super::api(global)
+        && let Ok(Ok(Some(app))) =
+            tokio::time::timeout(super::add::PLATFORM_WAIT, draft.taken_name(&api)).await
+    {
+        out::note(&format!(
+            "warning: the app `{app}` exists already, and a deploy would replace it: change `app` in {FILE}"
+        ));
+    }
     let summary = draft.save(&databases, global).await?;
     if global.output == Format::Json {
         out::json(&summary);

@@ -42,6 +42,16 @@ async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome {
             .details(LOOKED_FOR.iter().map(|sign| (*sign).to_owned()))
             .fix("add a Procfile with `web: COMMAND`, or run `atoll init` and edit atoll.toml"));
     }
+    match draft.taken_name(&api(global)?).await? {
+        Some(app) if args.init.app.is_none() => {
+            return Err(Failure::failed(format!(
+                "the app `{app}` exists already, and this project would replace it"
+            ))
+            .fix("choose another name with `atoll launch NAME`"));
+        }
+        Some(app) => out::note(&format!("warning: this project replaces the existing app `{app}`")),
+        None => {}
+    }
     draft.show();
     let mut chosen = BTreeSet::new();
     for database in draft.databases() {

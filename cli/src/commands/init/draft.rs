@@ -1,5 +1,6 @@
 //! The first manifest of the current folder, as `atoll init` and `atoll launch` write it.
 
+use crate::api::Api;
 use crate::args::{AddArgs, Database, Global, InitArgs};
 use crate::commands::add;
 use crate::commands::import::{self, Source};
@@ -53,6 +54,9 @@ impl Draft {
             Some(_) => ContainerEngine::Present,
             None => ContainerEngine::Unknown,
         };
+        detect::warnings(&LocalRepository(&folder))
+            .iter()
+            .for_each(|text| out::note(&format!("warning: {}", out::harmless(text))));
         let found = detect::detect(&LocalRepository(&folder), engine).ok();
         let is_detected = found.is_some();
         let project = found.unwrap_or_else(Project::placeholder);
@@ -78,6 +82,19 @@ impl Draft {
 
     fn import(&self, source: &Source) -> Outcome<Import> {
         source.import(self.named.as_ref(), &self.regions, &self.project, self.engine)
+    }
+
+    /// The app's name, if the platform has such an app already.
+    pub(in crate::commands) async fn taken_name(&self, api: &Api) -> Outcome<Option<AppName>> {
+        let import = self.source.as_ref().and_then(|source| self.import(source).ok());
+        let imported =
+            import.and_then(|import| atoll_manifest::parse(&import.manifest, FILE, &self.folder).ok());
+        let app = imported.map_or_else(|| self.own_name(), |manifest| manifest.app);
+        Ok(api.get_if_known(&format!("/v1/apps/{app}")).await?.map(|_| app))
+    }
+
+    fn own_name(&self) -> AppName {
+        self.named.clone().unwrap_or_else(|| app_of(&self.folder))
     }
 
     /// Says what was found.
@@ -128,7 +145,7 @@ impl Draft {
             return Err(Failure::usage(what).fix("leave out --dockerfile"));
         }
         let import = self.source.as_ref().map(|source| self.import(source)).transpose()?;
-        let app = self.named.clone().unwrap_or_else(|| app_of(&self.folder));
+        let app = self.own_name();
         let text = import
             .as_ref()
             .map_or_else(|| self.project.manifest(&app, &self.regions), |import| import.manifest.clone());
@@ -206,7 +223,7 @@ impl Draft {
             notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
         }
         if self.folder.join(".env").is_file() {
-            let what = "note: .env is not uploaded: put its values under `[env]`, or make them secrets with `atoll secrets import .env --app APP`";
+            let what = "note: .env is not uploaded, unless it is committed and the app has a build: put its values under `[env]` or, for the build, `build.args`, or make them secrets with `atoll secrets import .env --app APP`";
             notes.push(what.to_owned());
         }
         let has_volume = self.project.services.iter().any(|service| service.program.has_volume);
