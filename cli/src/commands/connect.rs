@@ -14,7 +14,8 @@ const LABEL: &str = "database";
 
 // These find the credentials in the instance's environment, by the names of `atoll add` or of the official images.
 const PSQL: &str = r#"export PGHOST=127.0.0.1 PGPORT="$PORT" PGUSER="${PGUSER:-${POSTGRES_USER:-postgres}}" \
-PGDATABASE="${PGDATABASE:-$POSTGRES_DB}" PGPASSWORD="${PGPASSWORD:-$POSTGRES_PASSWORD}"; exec psql "$@""#;
+PGDATABASE="${PGDATABASE:-$POSTGRES_DB}" PGPASSWORD="${PGPASSWORD:-$POSTGRES_PASSWORD}"; \
+[ -t 0 ] || set -- -v ON_ERROR_STOP=1 "$@"; exec psql "$@""#;
 const REDIS_CLI: &str = r#"exec redis-cli -p "$PORT" "$@""#;
 const MYSQL: &str = r#"db=${MYSQL_DATABASE:-$MARIADB_DATABASE}; user=${MYSQL_USER:-$MARIADB_USER}; \
 pw=${MYSQL_PASSWORD:-$MARIADB_PASSWORD}; [ -n "$user" ] || pw=${MYSQL_ROOT_PASSWORD:-$MARIADB_ROOT_PASSWORD}; \

@@ -217,6 +217,7 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
         });
     }
     survives_zeros_after_a_power_cut(&atoll, &databases[1]);
+    assert_ne!(databases[0].connect(&atoll, &format!("{SQL_SCHEMA}select 1;\n")).code, 0, "the tables exist");
     let strangers = [
         ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
         ("redis-cli -e -h redis ping", "NOAUTH"),
