@@ -3,6 +3,7 @@
 
 pub(crate) mod deleted_files;
 pub(crate) mod ephemeral;
+pub(crate) mod ephemeral_data;
 pub(crate) mod eviction;
 pub(crate) mod image;
 pub(crate) mod monitor;

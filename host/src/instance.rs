@@ -5,6 +5,7 @@ mod build;
 mod calls;
 mod container;
 mod context;
+mod data_watch;
 mod files;
 mod job_exit;
 mod network;
@@ -184,6 +185,7 @@ impl Instance {
         self.hold_ports()?;
         self.watch_build();
         self.watch_volume_sizes();
+        self.watch_data(self.saved.started_ms);
         self.watch_volume_generation();
         if self.program.process.is_some() && !self.saved.separated.is_empty() {
             let found = self.context.runtime.sandboxes.of_running(&self.occupant());
@@ -271,6 +273,10 @@ impl Instance {
             Ok(()) = self.sidecar.status.changed() => self.hear_sidecar(),
             () = self.queue.poller.due() => {
                 self.read_queue();
+                Event::Tick
+            }
+            Some(Ok(data)) = self.inputs.data.search.join_next() => {
+                self.report_data(data).await;
                 Event::Tick
             }
             Some(()) = OptionFuture::from(self.inputs.resource_check.map(tokio::time::sleep_until)) => {

@@ -38,7 +38,7 @@ pub(crate) enum NotOurs {
     #[error("nothing listens on 127.0.0.1:{0} yet")]
     Nobody(u16),
     /// The program listens on other ports.
-    #[error("it listens on {}, not on 127.0.0.1:{port}: pass it $PORT", listed(at))]
+    #[error("it listens on {}, not on 127.0.0.1:{port}: pass it $PORT, or set `port = {}`", listed(at), at.first().map_or(0, SocketAddr::port))]
     Elsewhere {
         /// The port that the instance was given.
         port: u16,
@@ -204,6 +204,9 @@ mod tests {
         assert_eq!(ip("00000000000000000000000000000000").as_deref(), Some("::"));
         assert_eq!(ip("x"), None);
         let elsewhere = NotOurs::Elsewhere { port: 9, at: vec!["[::]:5000".parse().unwrap()] };
-        assert_eq!(elsewhere.to_string(), "it listens on [::]:5000, not on 127.0.0.1:9: pass it $PORT");
+        assert_eq!(
+            elsewhere.to_string(),
+            "it listens on [::]:5000, not on 127.0.0.1:9: pass it $PORT, or set `port = 5000`"
+        );
     }
 }

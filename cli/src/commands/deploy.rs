@@ -3,13 +3,14 @@
 mod compatibility;
 mod compose;
 mod preview;
+mod removals;
 pub(super) mod source;
 mod unsafe_settings;
 
 use super::build::platform::BuildOptions;
 use super::plan::print_plan;
 use super::rollout::wait_to_the_end;
-use super::support::busy_fix;
+use super::support::{agreed, busy_fix};
 use super::{api_to_change, chosen, host_files, restart, rollback, upload, warnings};
 use crate::api::Api;
 use crate::args::{DeployArgs, Global, PlanArgs, RollbackArgs};
@@ -23,7 +24,7 @@ use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, ServiceName};
 use atoll_os::text;
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 use std::path::Path;
 
 pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
@@ -60,11 +61,19 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let query =
         query(confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
+    let discards_data =
+        warnings::note_before_change(&api, manifest.app.as_str(), service.as_ref().map(ServiceName::as_str))
+            .await;
+    let asks = discards_data && manifest.version > 1 && !args.leave_data && std::io::stdin().is_terminal();
+    if asks && !agreed("deploy, and lose that data?")? {
+        return Err(Failure::failed("nothing was deployed")
+            .fix("copy the data out with `atoll exec`, and add a volume for it"));
+    }
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await;
     let app = app.inspect_err(|failure| print_build_failure(&manifest, failure, global))?;
     preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
-    warnings::note_lost_hosts(&api, manifest.app.as_str()).await;
+    removals::note(&api, &app, service.as_ref()).await;
     let answer = watch::send(&api.naming(source), &app, &query)
         .await
         .map_err(|failure| in_file(&manifest, failure))

@@ -40,6 +40,7 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     let job = api.change(Method::POST, &path, Some(&input)).await?;
     let view: JobView = decode(&job)?;
     warnings::note_overlap(&api, &view).await;
+    warnings::note_temporary_volumes(&api, &view).await;
     let id = out::harmless(&view.id);
     if args.detach {
         out::note(&format!("started; `atoll jobs show {id}` shows how it goes"));

@@ -18,6 +18,7 @@ pub(super) async fn run(args: RestartArgs, global: &Global) -> Outcome {
         None => (of.as_str(), Value::Null),
     };
     let api = api_to_change(global)?;
+    super::warnings::note_before_change(&api, app, service.as_str()).await;
     let path = format!("/v1/apps/{}/restart", encode(app));
     let answer = api.change(Method::POST, &path, Some(&json!({ "service": service }))).await;
     let answer = answer.map_err(|failure| busy_fix(failure, app))?;

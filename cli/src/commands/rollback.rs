@@ -36,7 +36,7 @@ pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
     if dry_run {
         body["dry_run"] = true.into();
     }
-    warnings::note_lost_hosts(&api, app).await;
+    warnings::note_before_change(&api, app, None).await;
     let answer =
         api.change(Method::POST, &path, Some(&body)).await.map_err(|failure| busy_fix(failure, app))?;
     if dry_run {

@@ -28,7 +28,7 @@ pub(super) async fn run(mut args: ScaleArgs, global: &Global) -> Outcome {
     let body = json!({ "regions": regions(&counts)? });
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/scale", encode(app), encode(service));
-    warnings::note_lost_hosts(&api, app).await;
+    warnings::note_before_change(&api, app, None).await;
     let answer = api
         .change(Method::PATCH, &path, Some(&body))
         .await

@@ -10,6 +10,8 @@ use atoll_os::clock::unix_ms;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// A part of the warning with which a host names data among an instance's own files.
+const EPHEMERAL_DATA: &str = "` outside a volume";
 /// How long a kill is worth a warning.
 const KILL_SHOWN_MS: u64 = 24 * 3_600_000;
 
@@ -21,12 +23,26 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
     }
 }
 
-/// Warns of instances that control can't stop, before a change that may start others beside them. A singleton waits for
-/// its host only for as long as it is one.
-pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
+/// Warns before a change that may replace the instances of an app, or of one service. Returns whether they have data that
+/// would be lost.
+pub(super) async fn note_before_change(api: &Api, app: &str, service: Option<&str>) -> bool {
     // The change itself reports an app that does not exist, or a control that does not answer.
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.missing_volumes);
+    note_lost_hosts(&status);
+    let instances =
+        status.instances.iter().filter(|one| !one.draining && service.is_none_or(|name| name == one.service));
+    let losses = BTreeSet::from_iter(instances.flat_map(|instance| {
+        let warnings = instance.warnings.iter().filter(|text| text.contains(EPHEMERAL_DATA));
+        warnings.map(|text| format!("{app}/{}: {text}", instance.service))
+    }));
+    note_warnings(&Vec::from_iter(losses.iter().cloned()));
+    !losses.is_empty()
+}
+
+/// Warns of instances that control can't stop, before a change that may start others beside them. A singleton waits for
+/// its host only for as long as it is one.
+fn note_lost_hosts(status: &AppStatus) {
     let lost = status.instances.iter().filter(|instance| instance.state == InstanceState::Unknown);
     for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
         out::note(&format!(
@@ -48,6 +64,16 @@ pub(super) async fn note_overlap(api: &Api, new: &JobView) {
             "warning: this overlaps with job {}, which has the same command",
             out::harmless(&job.id)
         ));
+    }
+}
+
+/// Warns that a job does not work on its service's data.
+pub(super) async fn note_temporary_volumes(api: &Api, JobView { app, service, .. }: &JobView) {
+    let detail = api.get(&format!("/v1/apps/{}", encode(app))).await.unwrap_or_default();
+    if detail["spec"][service]["spec"]["volumes"].get(0).is_some() {
+        note_warnings(&[format!(
+            "a job gets empty volumes, which end with it; `atoll exec {app}/{service}` works on the service's own"
+        )]);
     }
 }
 

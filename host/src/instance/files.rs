@@ -41,6 +41,7 @@ pub(super) struct ProgramInputs {
     /// The time of the next look for shortages, and the last result.
     pub(super) resource_check: Option<tokio::time::Instant>,
     pub(super) shortages: super::resources::Shortages,
+    pub(super) data: super::data_watch::DataWatch,
     /// The environment variables that have secrets.
     pub(super) secrets: BTreeMap<String, String>,
     /// The secrets that templates refer to, by name.

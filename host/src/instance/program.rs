@@ -87,6 +87,7 @@ impl Instance {
     pub(super) async fn start_program(&mut self) -> Event {
         self.output.mark = self.output.log.mark();
         self.saved.kill_at_ms = None;
+        let start_ms = clock::unix_ms();
         match self.try_start_program().await {
             Ok(process) => {
                 let (pid, port) = (process.pid(), self.saved.port);
@@ -97,6 +98,7 @@ impl Instance {
                 self.find_container();
                 self.watch_build();
                 self.watch_volume_sizes();
+                self.watch_data(start_ms);
                 self.watch_volume_generation();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }

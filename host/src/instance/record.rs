@@ -1,6 +1,7 @@
 //! Converts an instance's state into the record that is published.
 
 use super::Instance;
+use crate::disk::ephemeral_data::EphemeralData;
 use crate::supervisor::{Exit, State, View};
 use atoll_model::Protocol;
 use atoll_wire::record;
@@ -54,6 +55,7 @@ impl Instance {
         let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
         warnings.extend(self.saved.volume_warning.iter().chain(&self.saved.disk_warning).cloned());
         warnings.extend(self.inputs.shortages.warnings());
+        warnings.extend(self.inputs.data.found.as_ref().map(EphemeralData::warning));
         if self.saved.lacks_init {
             warnings.push(
                 "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit (podman) or tini (Docker)"

@@ -1,7 +1,8 @@
 //! `atoll launch` and `atoll init`, in repositories that need nothing from a registry.
 
-use atoll_testkit::{Options, Platform, require};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use std::fs;
+use std::time::Duration;
 
 const SERVER: &str = "import http.server as h, sys\nh.test(h.SimpleHTTPRequestHandler, port=int(sys.argv[1]), bind='127.0.0.1')\n";
 
@@ -41,6 +42,32 @@ fn a_repository_gets_from_source_to_its_url() {
     assert_eq!(written["databases"][0], "PostgreSQL");
     assert!(fs::read_to_string(&manifest).unwrap().contains("DATABASE_URL"));
     assert!(fs::read_to_string(folder.join("Dockerfile")).unwrap().contains("-r requirements.txt"));
+}
+
+#[test]
+fn nothing_of_a_running_app_goes_without_a_word() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("notes");
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments);
+    let program =
+        format!("import sqlite3\nsqlite3.connect('notes.db').execute('create table t(x)')\n{SERVER}");
+    fs::write(folder.join("serve.py"), program).unwrap();
+    fs::write(folder.join("Procfile"), "web: COLOR=red python3 serve.py $PORT\nmail: sleep 999").unwrap();
+    let _launched = atoll(&["launch", "--yes"]).expect_code(0);
+    let warning = "notes/web: it has written the SQLite database `notes.db` outside a volume";
+    wait_until("the host finds it", Duration::from_secs(90), || atoll(&["status"]).stderr.contains(warning));
+
+    fs::remove_file(folder.join("atoll.toml")).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 -m http.server $PORT").unwrap();
+    assert!(atoll(&["launch", "--yes"]).expect_code(1).stderr.contains("`notes` exists already"));
+    assert!(atoll(&["init"]).expect_code(0).stderr.contains("`notes` exists already"));
+    let output = atoll(&["deploy"]).expect_code(0).stderr;
+    for text in [warning, "removes the service `mail`", "removes COLOR from the variables of `web`"] {
+        assert!(output.contains(text), "{output}");
+    }
+    let output = atoll(&["deploy"]).expect_code(0).stderr;
+    assert!(!output.contains("removes") && !output.contains(warning), "{output}");
 }
 
 #[test]

@@ -88,6 +88,7 @@ fn an_emptied_volume_is_reported_and_keeps_its_last_backup_with_data() {
         let _done = atoll.run(&["exec", "store/db", "--", "sh", "-ec", script]).expect_code(0);
         atoll.run(&["backups", "create", "store/db"])
     };
+    assert!(atoll.run(&["run", "store/db", "--", "true"]).stderr.contains("a job gets empty volumes"));
     let _whole = back_up_after("date | tee $VOLUME_DATA/rows $VOLUME_MEDIA/photo").expect_code(0);
     let outputs = [
         back_up_after("rm $VOLUME_MEDIA/photo").expect_code(0).stderr,
