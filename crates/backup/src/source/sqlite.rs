@@ -38,6 +38,8 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Writes within one tick of the kernel's clock get the same time.
 const CLOCK_TICK: Duration = Duration::from_millis(12);
 const CHUNK_BYTES: usize = 256 << 10;
+/// The room that is left to a write-ahead log, or half of what it had.
+const LOG_MARGIN_BYTES: u64 = 64 << 20;
 
 pub(super) struct FileCopy {
     /// The journal's suffix, such as `-wal`; empty for the main file.
@@ -79,6 +81,7 @@ pub(super) fn change_time(metadata: &Metadata) -> SystemTime {
 /// Copies the main file, and the journals that it has.
 pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
     let copy = root.temporary_file()?;
+    let free_bytes_min = (free_bytes(&root.open(path)?)? / 2).min(LOG_MARGIN_BYTES);
     for attempt in 0..ATTEMPTS_MAX {
         // Closing these files releases their locks.
         let main = root.open(path)?;
@@ -86,8 +89,11 @@ pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
         let is_wal = header(&main)?[WRITE_VERSION] == 2;
         let index = (is_locked && is_wal).then(|| root.open(&with_suffix(path, WAL_INDEX)).ok()).flatten();
         let _locked_index = index.filter(|index| lock(index, &WAL_READ_LOCKS));
-        let copier =
-            Copier { root, deadline: (is_locked && !is_wal).then(|| Instant::now() + COMMIT_DELAY_MAX) };
+        let copier = Copier {
+            root,
+            deadline: (is_locked && !is_wal).then(|| Instant::now() + COMMIT_DELAY_MAX),
+            free_bytes_min: if is_locked && is_wal { free_bytes_min } else { 0 },
+        };
 
         let metadata = main.metadata()?;
         sleep(CLOCK_TICK.saturating_sub(change_time(&metadata).elapsed().unwrap_or_default()));
@@ -109,6 +115,8 @@ pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
 struct Copier<'a> {
     root: &'a Root,
     deadline: Option<Instant>,
+    /// The room that the database's disk must keep. Its log grows while checkpoints are held off.
+    free_bytes_min: u64,
 }
 
 impl Copier<'_> {
@@ -146,6 +154,11 @@ impl Copier<'_> {
                     "its commits would wait too long; use `PRAGMA journal_mode=WAL`",
                 ));
             }
+            if free_bytes(original)? < self.free_bytes_min {
+                return Err(io::Error::other(
+                    "its log would fill the volume meanwhile; raise the volume's `size`",
+                ));
+            }
             let length = copy.read_at(&mut old, offset)?;
             let length = original.read_at(&mut new[..length], offset)?;
             if length == 0 {
@@ -158,6 +171,11 @@ impl Copier<'_> {
             offset += length as u64;
         }
     }
+}
+
+fn free_bytes(file: &File) -> io::Result<u64> {
+    let disk = rustix::fs::fstatvfs(file)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// The first bytes of a file, with zeros after its end.
