@@ -103,7 +103,7 @@ impl OrgCgroups {
         let failed = |what: &Path, cause: io::Error| {
             format!(
                 "this host can't limit what a program uses ({}: {cause}): run the service in a container, or leave out \
-                 `resources`",
+                 `resources`; if they are the organization's defaults, ask the operator",
                 what.display()
             )
         };

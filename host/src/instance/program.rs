@@ -3,7 +3,7 @@
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report, job_exit};
-use crate::cgroups::{HOST_OUT_OF_MEMORY, OomCause, OrgCgroups};
+use crate::cgroups::{HOST_OUT_OF_MEMORY, Hierarchy, OomCause, OrgCgroups};
 use crate::check::Target;
 use crate::container::over_memory;
 use crate::disk::DiskPressure;
@@ -235,6 +235,8 @@ impl Instance {
     /// What its sandbox limits. The host decides that for a build.
     fn resources(&self) -> Resources {
         match self.saved.build.is_some() && !self.context.runtime.sandboxes.kind().is_empty() {
+            // Its programs and image builds run without limits too.
+            true if !Hierarchy::find().limits_memory() => Resources::default(),
             true => self.context.config.builds.resources(),
             false => self.saved.spec.resources,
         }
