@@ -263,7 +263,8 @@ fn build(build: Option<Node>, services: &mut [Service], notes: &mut Notes) {
     let mut build = Fields::of(build.unwrap_or(Node { line, value: Value::Null }), "build", notes);
     let mut text = |key: &str| build.text(key).map(|said| said.text);
     let (image, builder, target) = (text("image"), text("builder"), text("build-target"));
-    let dockerfile = text("dockerfile");
+    // Fly looks for an absolute path below the app's folder too.
+    let dockerfile = text("dockerfile").map(|path| path.trim_start_matches('/').to_owned());
     let builder = builder.or_else(|| text("builtin"));
     let mut args = std::collections::BTreeMap::new();
     for Variable { name, line, value } in env(build.table("args", notes)) {
