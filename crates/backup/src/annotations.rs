@@ -10,7 +10,7 @@ pub struct Annotations {
     pub generation: Option<u64>,
     /// The outcome of the `before` command.
     pub dump: DumpState,
-    /// The volumes that have had data, and have none in this backup.
+    /// The volumes whose earlier data is not in this backup.
     pub empty_volumes: Vec<String>,
 }
 
@@ -33,7 +33,9 @@ impl Annotations {
             .then(|| format!("{INCOMPLETE}a new dump, because the service did not run"));
         let volumes = (!self.empty_volumes.is_empty()).then(|| {
             let names = self.empty_volumes.join("`, `");
-            format!("{INCOMPLETE}the data of volume `{names}`, whose files are all gone, empty or excluded")
+            format!(
+                "{INCOMPLETE}the data of volume `{names}`, whose files were all deleted, emptied or excluded"
+            )
         });
         let inconsistency = inconsistency.map(|cause| match self.dump {
             DumpState::InOwnFolder => format!("{cause}; the dump in `atoll-dump` is not affected"),

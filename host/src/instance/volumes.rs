@@ -36,8 +36,14 @@ impl MountProgress {
     async fn provide(&self, say: &ProgressReporter, mut latest: LatestBackup) -> Result<bool, String> {
         let is_usable = loop {
             let (volumes, claim) = (Arc::clone(&self.volumes), self.claim.clone());
-            let provide =
-                move || volumes.provide(&claim).and_then(|()| volumes.check_generation(&claim.set, &latest));
+            let provide = move || {
+                volumes.provide(&claim).and_then(|()| volumes.check_generation(&claim.set, &latest)).inspect(
+                    |_| {
+                        // A program must start on a full disk too.
+                        let _is_not_noted = volumes.note_empty_start(&claim.set).is_err();
+                    },
+                )
+            };
             let provided = tokio::task::spawn_blocking(provide).await;
             match provided.map_err(|cause| cause.to_string())? {
                 Ok(()) => break true,

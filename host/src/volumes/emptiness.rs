@@ -4,12 +4,29 @@ use super::{Identity, VolumeError, Volumes, disk};
 use crate::backups::dump_folder;
 use crate::folder_usage::has_data;
 use atoll_model::{ObjectId, VolumeName};
+use atoll_process::clock::unix_ms;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+/// How long backups are marked after a program has started on an emptied volume. Its new files hide the loss.
+const EMPTY_START_MS: u64 = 14 * 86_400_000;
+
 impl Volumes {
+    /// Notes the emptied volumes on which a program is about to start. Blocks.
+    pub(crate) fn note_empty_start(&self, set: &ObjectId) -> Result<(), VolumeError> {
+        let (folder, expected) = (self.folder_of(set), self.identity_of(set)?.with_data);
+        let emptied = &expected - &with_data(&folder, &expected, &[]);
+        if emptied.is_empty() {
+            return Ok(());
+        }
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identity = self.identity_of(set)?;
+        identity.empty_starts.extend(emptied.into_iter().map(|name| (name, unix_ms())));
+        identity.update(&folder).map_err(disk(&folder))
+    }
+
     /// Returns the volumes whose data a backup would lack. It is refused only if it would replace data with nothing at
     /// all: one emptied volume must not stop the backups of the others. Blocks.
     pub(crate) fn check_for_backup(
@@ -26,7 +43,7 @@ impl Volumes {
         }
         let excluded = Vec::from_iter(exclude.iter().map(|path| folder.join(path)));
         let included = with_data(&folder, &names, &excluded);
-        let complete = with_own_data(&folder, &included);
+        let mut complete = with_own_data(&folder, &included);
         // Beside other data, such as a dump, a volume with only excluded files is intended.
         let left_out = if included.is_empty() { with_data(&folder, &names, &[]) } else { BTreeSet::new() };
 
@@ -43,8 +60,11 @@ impl Volumes {
         // The owner has removed the backups, and with them the earlier data.
         if before.had_data && !has_backups {
             now.with_data.clear();
+            now.empty_starts.clear();
         }
         now.with_data.extend(complete.iter().cloned());
+        now.empty_starts.retain(|_, at_ms| unix_ms().saturating_sub(*at_ms) < EMPTY_START_MS);
+        complete.retain(|name| !now.empty_starts.contains_key(name));
         if now != before
             && let Err(cause) = now.update(&folder)
             // A full volume must still be backed up. The next backup stores its identity.

@@ -227,6 +227,12 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
         let refused = atoll.run(&["exec", "shop/web", "--", "sh", "-c", client]);
         assert!(refused.code != 0 && format!("{refused:?}").contains(refusal), "{refused:?}");
     }
+    let _done = atoll.run(&["backups", "create", "shop/redis"]).expect_code(0);
+    let _done = atoll
+        .run(&["exec", "shop/redis", "--", "sh", "-c", "cd $VOLUME_DATA && mv live aside"])
+        .expect_code(0);
+    let refused = atoll.run(&["restart", "shop/redis"]);
+    assert!(refused.code != 0 && refused.stderr.contains("live/ is gone"), "{refused:?}");
     let logs = atoll.run(&["logs", "shop"]).expect_code(0).stdout;
     assert!(!logs.contains("$c@d"), "{logs}");
 }
