@@ -63,14 +63,14 @@ impl VolumeGrowth {
         }
     }
 
-    /// The growth into the reserve of a set that is still growing.
-    pub(crate) fn growth_of(&self, set: &ObjectId, size: u64) -> u64 {
-        let is_growing =
-            self.recent.get(set).is_some_and(|recent| size.saturating_sub(*recent) > GROWING_BYTES);
-        self.baseline.get(set).filter(|_| is_growing).map_or(0, |baseline| size.saturating_sub(*baseline))
+    /// How far some sets have grown into the reserve together, if they are still growing.
+    pub(crate) fn growth_of(&self, sizes: &BTreeMap<ObjectId, u64>) -> u64 {
+        let [total, recent] = [&self.baseline, &self.recent]
+            .map(|earlier| sizes.iter().map(|entry| growth(earlier, entry)).fold(0, u64::saturating_add));
+        if recent > GROWING_BYTES { total } else { 0 }
     }
 
-    /// The set that has grown most, with its growth. `sizes` are those of the sets whose program runs.
+    /// The set that grows most, with its growth. `sizes` are those of one organization's sets whose program runs.
     pub(crate) fn evict(
         &mut self,
         sizes: &BTreeMap<ObjectId, u64>,
@@ -81,12 +81,17 @@ impl VolumeGrowth {
                 .get(set)
                 .is_none_or(|last| last.is_some_and(|last| size.saturating_sub(last) > CLEANUP_BYTES))
         };
-        let growths = sizes.iter().filter(grows_again).map(|(set, size)| (set, self.growth_of(set, *size)));
-        let (set, growth) =
-            growths.filter(|(_, growth)| *growth > reserve_bytes / 8).max_by_key(|(_, growth)| *growth)?;
+        let sizes =
+            BTreeMap::from_iter(sizes.iter().filter(grows_again).map(|(set, size)| (set.clone(), *size)));
+        let fastest = sizes.iter().max_by_key(|entry| growth(&self.recent, *entry));
+        let (set, size) = fastest.filter(|_| self.growth_of(&sizes) > reserve_bytes / 8)?;
         self.at_eviction.insert(set.clone(), None);
-        Some((set.clone(), growth))
+        Some((set.clone(), growth(&self.baseline, (set, size))))
     }
+}
+
+fn growth(earlier: &BTreeMap<ObjectId, u64>, (set, size): (&ObjectId, &u64)) -> u64 {
+    earlier.get(set).map_or(0, |earlier| size.saturating_sub(*earlier))
 }
 
 #[cfg(test)]
@@ -122,6 +127,17 @@ mod tests {
             growth.evict(&sizes, 1 << 30).is_some()
         });
         assert_eq!(evictions, [false, false, false, true]);
+    }
+
+    #[test]
+    fn the_small_volumes_of_an_organization_add_up() {
+        let sizes =
+            |bytes| BTreeMap::from_iter((0..50).map(|number| (ObjectId::from_parts(number, 1), bytes)));
+        let mut growth = VolumeGrowth::default();
+        growth.observe(&sizes(0), DiskPressure::Soft);
+        growth.observe(&sizes(10 << 20), DiskPressure::Hard);
+        let evictions = (0..50).map_while(|_| growth.evict(&sizes(10 << 20), 1 << 30));
+        assert_eq!(evictions.count(), 38, "the others have less than an eighth of the reserve");
     }
 
     #[test]

@@ -84,16 +84,21 @@ async fn check(
     context.storage.disk.publish(&writers, &volumes);
     let space = disk_space(context).await;
     let folders = volumes.iter().filter(|volume| volume.is_on_data_disk && volume.image_bytes.is_none());
-    let mut sizes =
-        BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));
+    let sizes = BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));
     growth.observe(&sizes, space.pressure());
     let owners = BTreeMap::from_iter(
         writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))),
     );
     // The volumes that have grown most may be stopped already. Other organizations are not stopped in their place.
-    let fastest = folders.max_by_key(|volume| growth.growth_of(&volume.set, volume.data_bytes));
-    let org = fastest.and_then(|volume| volume.cluster.split('/').next()).filter(|_| must_evict(&space));
-    sizes.retain(|set, _| owners.get(set).is_some_and(|owner| Some(owner.cluster.org.as_str()) == org));
+    let mut by_org = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for volume in folders.filter(|_| must_evict(&space)) {
+        by_org
+            .entry(volume.cluster.split('/').next())
+            .or_default()
+            .insert(volume.set.clone(), volume.data_bytes);
+    }
+    let mut sizes = by_org.into_values().max_by_key(|sizes| growth.growth_of(sizes)).unwrap_or_default();
+    sizes.retain(|set, _| owners.contains_key(set));
     let Some((set, bytes)) = growth.evict(&sizes, space.reserve_bytes()) else { return false };
     let cause = format!(
         "it was evicted: the host's disk is nearly full, and its volumes have grown by {}. They keep their data. It \
