@@ -234,12 +234,15 @@ impl<'a> Scheduler<'a> {
         let share = (memory * host.scale[0])
             .max(reserved.cpu_millis as f64 * host.scale[1])
             .max(reserved.disk_bytes as f64 * host.scale[2]);
+        // Volumes take their `size` at once. The disk may also have some that no instance reserves.
+        let disk_percent = (wanted.disk_bytes as f64 * host.scale[2] * 100.0) as u32;
         Score {
             is_detached: host.is_detached,
             lacks_room,
-            is_under_pressure: host
-                .capacity
-                .is_some_and(|now| now.memory_used_percent.max(now.disk_used_percent) >= PRESSURE_PERCENT),
+            is_under_pressure: host.capacity.is_some_and(|now| {
+                now.memory_used_percent.max(now.disk_used_percent.saturating_add(disk_percent))
+                    >= PRESSURE_PERCENT
+            }),
             affinity: workload.affinity.map_or(0, |rank| rank(host.name)),
             siblings_in_zone: spread.zones[host.zone],
             siblings_on_host: presence.current,

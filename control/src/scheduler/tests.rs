@@ -57,6 +57,16 @@ fn a_full_disk_outweighs_size_and_affinity() {
 }
 
 #[test]
+fn a_volume_goes_where_the_disk_has_room_for_it() {
+    let (mut world, mut requirements) = (world(&[(64, ""), (2, "")]), memory(1));
+    world.nodes.get_mut("h0").unwrap().facts.host_capacity.as_mut().unwrap().disk_used_percent = 75;
+    for (gibibytes, expected) in [(1, "h0"), (2, "h1")] {
+        requirements.reservation.disk_bytes = gibibytes << 30;
+        assert_eq!(scheduler(&world).place(Workload::new(&requirements)).unwrap().host.as_str(), expected);
+    }
+}
+
+#[test]
 fn a_service_that_fills_its_host_rolls_there() {
     let (world, requirements) = (world(&[(1, ""), (4, "")]), memory(3));
     let mut scheduler = scheduler(&world);

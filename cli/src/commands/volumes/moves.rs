@@ -41,6 +41,9 @@ pub(super) async fn run(api: &Api, id: &str, args: &VolumeMoveArgs, global: &Glo
                 return Err(interrupted());
             }
         };
+        // The new host may lack the room or the means for a hard limit.
+        let app = now.cluster.rsplit('/').nth(1).unwrap_or_default();
+        crate::commands::warnings::note_after_deploy(api, app, atoll_os::clock::unix_ms()).await;
     }
     if global.output == Format::Json {
         out::json(&json!(now));

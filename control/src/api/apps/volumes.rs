@@ -150,8 +150,16 @@ pub(in crate::api) async fn list(
                 let order = orders
                     .entry(set.cluster.clone())
                     .or_insert_with(|| api.store.read(|store| VolumeOrder::read(store, &set.cluster)));
-                let detail =
-                    missing.clone().or_else(|| volume_warnings::why_unused(order, &set)).unwrap_or_default();
+                let suspension = || {
+                    let refusal =
+                        api.store.read(|store| crate::apps::suspension::check(store, &set.cluster.org));
+                    refusal.err().filter(|_| users.is_empty()).map(|refusal| refusal.to_string())
+                };
+                let detail = missing
+                    .clone()
+                    .or_else(|| volume_warnings::why_unused(order, &set))
+                    .or_else(suspension)
+                    .unwrap_or_default();
                 let wait =
                     api.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).cloned());
                 let mut view = VolumesView {
