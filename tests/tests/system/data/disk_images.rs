@@ -13,6 +13,15 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(90);
 const HOSTS: [&str; 2] = ["cdg1-host", "was1-host"];
 
+/// Writes 20 MB, and leaves the log as a running program would.
+const DATABASE: &str = r#"
+import os, sqlite3
+db = sqlite3.connect(os.environ["VOLUME_DATA"] + "/app.db", isolation_level=None)
+db.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1); create table large(x)")
+for _ in range(200): db.execute("insert into large values (randomblob(100000))")
+os._exit(0)
+"#;
+
 /// Unmounts all below a folder when it is dropped, as a reboot would.
 struct UnmountGuard(PathBuf);
 
@@ -107,13 +116,6 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
 
 #[test]
 fn a_sqlite_database_that_takes_most_of_its_volume_gets_a_snapshot() {
-    const DATABASE: &str = r#"
-import os, sqlite3
-db = sqlite3.connect(os.environ["VOLUME_DATA"] + "/app.db", isolation_level=None)
-db.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1); create table large(x)")
-for _ in range(200): db.execute("insert into large values (randomblob(100000))")
-os._exit(0)
-"#;
     require!("basics", "root", "loop", "ext4");
     let mut ledger = Ledger::start(&["cdg"], "size = '40MiB'");
     let _guard = UnmountGuard(ledger.platform.data());
