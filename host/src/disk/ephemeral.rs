@@ -41,7 +41,7 @@ impl EphemeralStorage {
     /// Empties a folder with a limit for the next start. Returns a warning if the limit can only be measured.
     pub(crate) fn reset(&self, uses_images: bool) -> io::Result<Option<String>> {
         let Some(limit_bytes) = self.limit_bytes else { return Ok(None) };
-        self.discard()?;
+        self.remove_files()?;
         let failure =
             uses_images.then(|| image(&self.folder).create(limit_bytes, Provisioning::Thin).err()).flatten();
         private_dir(&self.root())?;
@@ -52,6 +52,10 @@ impl EphemeralStorage {
 
     /// Frees the space, after the program has ended.
     pub(crate) fn discard(&self) -> io::Result<()> {
+        remove_tree(&self.folder.join(JOB_VOLUMES)).and(self.remove_files())
+    }
+
+    fn remove_files(&self) -> io::Result<()> {
         image(&self.folder).remove()?;
         [LIMITED, FILES, TEMPORARY].iter().try_for_each(|name| remove_tree(&self.folder.join(name)))
     }
@@ -71,4 +75,21 @@ impl EphemeralStorage {
 /// The image that an instance's folder may have.
 pub(crate) fn image(folder: &Path) -> DiskImage {
     DiskImage::at(folder.join(LIMITED))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn the_volumes_of_a_job_outlive_its_preparation_and_not_its_eviction() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = EphemeralStorage { folder: folder.path().to_owned(), limit_bytes: Some(1 << 20) };
+        let volume = folder.path().join(JOB_VOLUMES).join("data");
+        private_dir(&volume).and_then(|()| storage.reset(false)).unwrap();
+        assert!(volume.exists());
+        storage.discard().unwrap();
+        assert!(!volume.exists());
+    }
 }

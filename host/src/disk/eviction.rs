@@ -2,12 +2,16 @@
 
 use super::{DiskPressure, DiskSpace};
 use atoll_model::{ObjectId, OrgName};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The growth that volumes are allowed after an eviction, so that their owner can start the program and delete data.
 const CLEANUP_BYTES: u64 = 32 << 20;
 /// The growth that an ordinary database may have while others fill the disk: a segment of its log.
 const GROWING_BYTES: u64 = 20 << 20;
+
+/// The bytes in some sets of volumes.
+pub(crate) type SetSizes = BTreeMap<ObjectId, u64>;
 
 /// Follows what each organization has written outside its volumes.
 #[derive(Debug, Default)]
@@ -40,15 +44,15 @@ impl EphemeralGrowth {
 #[derive(Debug, Default)]
 pub(crate) struct VolumeGrowth {
     /// The sizes from before the reserve was touched, or the first ones: a restored or moved set has not grown.
-    baseline: BTreeMap<ObjectId, u64>,
+    baseline: SetSizes,
     /// The last sizes from before evictions were due. A set that has stopped growing since is not what fills the disk.
-    recent: BTreeMap<ObjectId, u64>,
+    recent: SetSizes,
     /// The sizes after evictions; `None` until the next measurement, because a program writes until it has ended.
     at_eviction: BTreeMap<ObjectId, Option<u64>>,
 }
 
 impl VolumeGrowth {
-    pub(crate) fn observe(&mut self, sizes: &BTreeMap<ObjectId, u64>, pressure: DiskPressure) {
+    pub(crate) fn observe(&mut self, sizes: &SetSizes, pressure: DiskPressure) {
         match pressure {
             DiskPressure::None => *self = Self::default(),
             DiskPressure::Soft => self.recent.clear(),
@@ -63,35 +67,41 @@ impl VolumeGrowth {
         }
     }
 
-    /// How far some sets have grown into the reserve together, if they are still growing.
-    pub(crate) fn growth_of(&self, sizes: &BTreeMap<ObjectId, u64>) -> u64 {
-        let [total, recent] = [&self.baseline, &self.recent]
-            .map(|earlier| sizes.iter().map(|entry| growth(earlier, entry)).fold(0, u64::saturating_add));
-        if recent > GROWING_BYTES { total } else { 0 }
-    }
-
-    /// The set that grows most, with its growth. `sizes` are those of one organization's sets whose program runs.
+    /// The set whose program must stop, with its growth. `orgs` has the sizes of each organization's sets.
+    ///
+    /// It is one of the organization that has taken most of the reserve. If that has stopped growing, others are not
+    /// stopped in its place until they have nearly filled the disk.
     pub(crate) fn evict(
         &mut self,
-        sizes: &BTreeMap<ObjectId, u64>,
-        reserve_bytes: u64,
+        orgs: &[SetSizes],
+        is_running: impl Fn(&ObjectId) -> bool,
+        space: DiskSpace,
     ) -> Option<(ObjectId, u64)> {
-        let grows_again = |(set, size): &(&ObjectId, &u64)| {
-            self.at_eviction
-                .get(set)
-                .is_none_or(|last| last.is_some_and(|last| size.saturating_sub(last) > CLEANUP_BYTES))
+        let share = space.reserve_bytes() / 8;
+        let may_stop = |(set, size): &(&ObjectId, &u64)| {
+            let grows_again = |last: u64| size.saturating_sub(last) > CLEANUP_BYTES;
+            is_running(set) && self.at_eviction.get(set).is_none_or(|last| last.is_some_and(grows_again))
         };
-        let sizes =
-            BTreeMap::from_iter(sizes.iter().filter(grows_again).map(|(set, size)| (set.clone(), *size)));
-        let fastest = sizes.iter().max_by_key(|entry| growth(&self.recent, *entry));
-        let (set, size) = fastest.filter(|_| self.growth_of(&sizes) > reserve_bytes / 8)?;
+        let mut ranking = Vec::from_iter(orgs);
+        ranking.sort_by_cached_key(|sizes| Reverse(growth(&self.baseline, *sizes)));
+        ranking.truncate(if space.free_bytes < share { usize::MAX } else { 1 });
+        let (set, size) = ranking.into_iter().enumerate().find_map(|(rank, sizes)| {
+            // After a reboot, growth counts from a disk that is low already.
+            let allowance = if rank == 0 { share.min(space.free_bytes / 4) } else { share };
+            let sets = sizes.iter().filter(may_stop);
+            let is_due = growth(&self.baseline, sets.clone()) > allowance
+                && growth(&self.recent, sets.clone()) > GROWING_BYTES;
+            sets.max_by_key(|entry| growth(&self.recent, [*entry])).filter(|_| is_due)
+        })?;
         self.at_eviction.insert(set.clone(), None);
-        Some((set.clone(), growth(&self.baseline, (set, size))))
+        Some((set.clone(), growth(&self.baseline, [(set, size)])))
     }
 }
 
-fn growth(earlier: &BTreeMap<ObjectId, u64>, (set, size): (&ObjectId, &u64)) -> u64 {
-    earlier.get(set).map_or(0, |earlier| size.saturating_sub(*earlier))
+fn growth<'a>(earlier: &SetSizes, sets: impl IntoIterator<Item = (&'a ObjectId, &'a u64)>) -> u64 {
+    sets.into_iter()
+        .filter_map(|(set, size)| size.checked_sub(*earlier.get(set)?))
+        .fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]
@@ -117,43 +127,63 @@ mod tests {
         assert_eq!(step(40, [130, 800, 0]), Some(1), "it has stopped just before the reserve");
     }
 
-    #[test]
-    fn a_volume_that_grew_earlier_is_not_stopped_when_others_fill_the_disk() {
-        use DiskPressure::{Hard, Soft};
-        let mut growth = VolumeGrowth::default();
-        let evictions = [(0, Soft), (250, Soft), (251, Hard), (300, Hard)].map(|(mebibytes, pressure)| {
-            let sizes = BTreeMap::from([(ObjectId::from_parts(1, 1), mebibytes << 20)]);
-            growth.observe(&sizes, pressure);
-            growth.evict(&sizes, 1 << 30).is_some()
-        });
-        assert_eq!(evictions, [false, false, false, true]);
+    /// Takes steps of the free space and of each organization's sizes, in MiB, on a disk with a reserve of 1 GiB. Returns
+    /// the evicted sets of each step, as the organization's letter and the set's number.
+    fn evictions<const N: usize>(steps: [(u64, &[&[u64]]); N]) -> [String; N] {
+        let (mut growth, mut names) = (VolumeGrowth::default(), BTreeMap::new());
+        steps.map(|(free, orgs)| {
+            let orgs = Vec::from_iter(('a'..).zip(orgs).map(|(org, sizes)| {
+                SetSizes::from_iter((0..).zip(*sizes).map(|(number, size)| {
+                    let set = ObjectId::from_parts(number, org.into());
+                    names.insert(set.clone(), format!("{org}{number}"));
+                    (set, size << 20)
+                }))
+            }));
+            let space = DiskSpace { total_bytes: 10 << 30, free_bytes: free << 20 };
+            growth.observe(&orgs.iter().cloned().flatten().collect(), space.pressure());
+            let victims = (0..99).map_while(|_| growth.evict(&orgs, |_| true, space));
+            victims.map(|(set, _)| names[&set].as_str()).collect()
+        })
     }
 
     #[test]
-    fn the_small_volumes_of_an_organization_add_up() {
-        let sizes =
-            |bytes| BTreeMap::from_iter((0..50).map(|number| (ObjectId::from_parts(number, 1), bytes)));
-        let mut growth = VolumeGrowth::default();
-        growth.observe(&sizes(0), DiskPressure::Soft);
-        growth.observe(&sizes(10 << 20), DiskPressure::Hard);
-        let evictions = (0..50).map_while(|_| growth.evict(&sizes(10 << 20), 1 << 30));
-        assert_eq!(evictions.count(), 38, "the others have less than an eighth of the reserve");
+    fn a_volume_that_grew_earlier_is_not_stopped_when_others_fill_the_disk() {
+        assert_eq!(
+            evictions([(999, &[&[0]]), (750, &[&[250]]), (500, &[&[251]]), (450, &[&[300]])]),
+            ["", "", "", "a0"]
+        );
+    }
+
+    #[test]
+    fn small_volumes_add_up_and_get_less_on_a_disk_that_is_low() {
+        assert_eq!(evictions([(750, &[&[0; 3]]), (500, &[&[90, 80, 80]])]), ["", "a0a2"]);
+        assert_eq!(evictions([(200, &[&[0; 3]]), (110, &[&[30; 3]])]), ["", "a2a1a0"]);
+    }
+
+    #[test]
+    fn a_neighbour_is_stopped_only_when_it_takes_the_last_room() {
+        let result = evictions([
+            (1_050, &[&[0], &[0]]),
+            (520, &[&[530], &[0]]),
+            (320, &[&[530], &[200]]),
+            (100, &[&[530], &[420]]),
+        ]);
+        assert_eq!(result, ["", "", "", "b0"]);
+        assert_eq!(evictions([(1_050, &[&[0], &[0]]), (0, &[&[1_000], &[50]])]), ["", "a0"]);
     }
 
     #[test]
     fn only_a_volume_that_grows_into_the_reserve_is_stopped() {
-        let [large, growing] = [1, 2].map(|number| ObjectId::from_parts(number, 1));
-        let mut growth = VolumeGrowth::default();
-        growth.observe(&BTreeMap::new(), DiskPressure::None);
-        let mut step = |mebibytes: [u64; 2]| {
-            let sizes =
-                [large.clone(), growing.clone()].into_iter().zip(mebibytes.map(|size| size << 20)).collect();
-            growth.observe(&sizes, DiskPressure::Hard);
-            growth.evict(&sizes, 1 << 30).map(|(set, _)| set)
-        };
-        assert_eq!(step([50_000, 10]), None, "a recovery has filled the disk");
-        assert_eq!(step([50_010, 500]), Some(growing.clone()));
-        assert_eq!([step([50_020, 600]), step([50_020, 620])], [None, None], "its owner cleans up");
-        assert_eq!(step([50_020, 700]), Some(growing.clone()));
+        let result = evictions([
+            (2_000, &[]),
+            // A recovery has filled the disk.
+            (500, &[&[50_000, 10]]),
+            (500, &[&[50_010, 500]]),
+            // Its owner cleans up.
+            (500, &[&[50_020, 600]]),
+            (500, &[&[50_020, 620]]),
+            (500, &[&[50_020, 700]]),
+        ]);
+        assert_eq!(result, ["", "", "a1", "", "", "a1"]);
     }
 }

@@ -89,7 +89,6 @@ async fn check(
     let owners = BTreeMap::from_iter(
         writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))),
     );
-    // The volumes that have grown most may be stopped already. Other organizations are not stopped in their place.
     let mut by_org = BTreeMap::<_, BTreeMap<_, _>>::new();
     for volume in folders.filter(|_| must_evict(&space)) {
         by_org
@@ -97,9 +96,8 @@ async fn check(
             .or_default()
             .insert(volume.set.clone(), volume.data_bytes);
     }
-    let mut sizes = by_org.into_values().max_by_key(|sizes| growth.growth_of(sizes)).unwrap_or_default();
-    sizes.retain(|set, _| owners.contains_key(set));
-    let Some((set, bytes)) = growth.evict(&sizes, space.reserve_bytes()) else { return false };
+    let orgs = Vec::from_iter(by_org.into_values());
+    let Some((set, bytes)) = growth.evict(&orgs, |set| owners.contains_key(set), space) else { return false };
     let cause = format!(
         "it was evicted: the host's disk is nearly full, and its volumes have grown by {}. They keep their data. It \
          starts when the disk has room; to delete data, start it with `atoll restart`",
