@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 const OPEN_MAX: usize = 16;
 /// Ended builds that are kept of an organization's apps that do not exist.
 const ORPHANS_KEPT: usize = 64;
-/// Maximum builds that run on a host.
+/// Maximum builds that run on a host. While one organization has them all, another gets one more: they may hang.
 const OF_HOST_MAX: usize = 2;
 
 /// Why a build was not started.
@@ -231,7 +231,12 @@ pub(crate) fn choose_host(
     if !has_builder(world, &job.regions, build) {
         return HostChoice::None;
     }
-    let has_room = |name: &NodeName| running.iter().filter(|(_, host)| host == name).count() < OF_HOST_MAX;
+    let has_room = |name: &NodeName| {
+        let orgs =
+            Vec::from_iter(running.iter().filter(|(_, host)| host == name).map(|(cluster, _)| &cluster.org));
+        let is_monopoly = orgs.iter().all(|org| *org == orgs[0] && **org != job.cluster.org);
+        orgs.len() < OF_HOST_MAX + usize::from(is_monopoly)
+    };
     // The highest digest wins.
     let rank = |name: &NodeName| {
         let digest = Digest::of(format!("{}/{name}", job.cluster).as_bytes()).to_string();

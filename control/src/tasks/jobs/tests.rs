@@ -183,7 +183,8 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
         JobBuild { service: "web".parse().unwrap(), key: String::new(), source, order, result: None };
     let (mut world, mut running) = (world(), Vec::new());
     let mut decide = |app: &str, build: &JobBuild, world: &World| {
-        let job = Job { cluster: format!("default/{app}/atoll-build").parse().unwrap(), ..job(None) };
+        let (org, app) = app.split_once('/').unwrap_or(("default", app));
+        let job = Job { cluster: format!("{org}/{app}/atoll-build").parse().unwrap(), ..job(None) };
         match next_for_build((&job, build), world, &mut running, (0, 2 * MINUTE_MS)) {
             JobAction::Place(_) => "place",
             JobAction::Wait => "wait",
@@ -195,8 +196,8 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
         seen.facts.host_features = Some(record::HostFeatures { builds: true, ..Default::default() });
     }
     assert_eq!(
-        ["a", "a", "b", "c"].map(|app| decide(app, &build, &world)),
-        ["place", "wait", "place", "wait"]
+        ["a", "a", "b", "c", "red/a", "blue/a"].map(|app| decide(app, &build, &world)),
+        ["place", "wait", "place", "wait", "place", "wait"]
     );
     build.order.recipe.makes_image = true;
     assert_eq!(decide("d", &build, &world), "give up");
