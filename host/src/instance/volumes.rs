@@ -40,7 +40,7 @@ impl MountProgress {
                 volumes.provide(&claim).and_then(|()| volumes.check_generation(&claim.set, &latest)).inspect(
                     |_| {
                         // A program must start on a full disk too.
-                        let _is_not_noted = volumes.note_empty_start(&claim.set).is_err();
+                        let _is_not_noted = volumes.note_emptied(&claim.set).is_err();
                     },
                 )
             };

@@ -10,20 +10,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
-/// How long backups are marked after a program has started on an emptied volume. Its new files hide the loss.
-const EMPTY_START_MS: u64 = 14 * 86_400_000;
+/// How long backups are marked after a volume was found empty. A program's new files would hide the loss.
+const MARKED_MS: u64 = 14 * 86_400_000;
 
 impl Volumes {
-    /// Notes the emptied volumes on which a program is about to start. Blocks.
-    pub(crate) fn note_empty_start(&self, set: &ObjectId) -> Result<(), VolumeError> {
+    /// Notes the volumes that have lost their data, before a start or a backup. Blocks.
+    pub(crate) fn note_emptied(&self, set: &ObjectId) -> Result<(), VolumeError> {
         let (folder, expected) = (self.folder_of(set), self.identity_of(set)?.with_data);
-        let emptied = &expected - &with_data(&folder, &expected, &[]);
+        let emptied = &expected - &with_own_data(&folder, &expected);
         if emptied.is_empty() {
             return Ok(());
         }
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         let mut identity = self.identity_of(set)?;
-        identity.empty_starts.extend(emptied.into_iter().map(|name| (name, unix_ms())));
+        identity.emptied_ms.extend(emptied.into_iter().map(|name| (name, unix_ms())));
         identity.update(&folder).map_err(disk(&folder))
     }
 
@@ -36,6 +36,7 @@ impl Volumes {
         exclude: &[String],
     ) -> Result<Vec<String>, VolumeError> {
         self.upgrade();
+        let _is_full = self.note_emptied(set).is_err();
         let (folder, mut names) = (self.folder_of(set), self.identity_of(set)?.names);
         names.retain(|name| exclude.iter().all(|path| path != name.as_str()));
         if names.is_empty() && !exclude.is_empty() {
@@ -60,11 +61,11 @@ impl Volumes {
         // The owner has removed the backups, and with them the earlier data.
         if before.had_data && !has_backups {
             now.with_data.clear();
-            now.empty_starts.clear();
+            now.emptied_ms.clear();
         }
         now.with_data.extend(complete.iter().cloned());
-        now.empty_starts.retain(|_, at_ms| unix_ms().saturating_sub(*at_ms) < EMPTY_START_MS);
-        complete.retain(|name| !now.empty_starts.contains_key(name));
+        now.emptied_ms.retain(|_, at_ms| unix_ms().saturating_sub(*at_ms) < MARKED_MS);
+        complete.retain(|name| !now.emptied_ms.contains_key(name));
         if now != before
             && let Err(cause) = now.update(&folder)
             // A full volume must still be backed up. The next backup stores its identity.

@@ -30,9 +30,9 @@ pub(crate) struct Identity {
     /// The volumes that have had data in a backup, also in the one that they were restored from.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub with_data: BTreeSet<VolumeName>,
-    /// Those of them that a program has found empty at its start, with that time in ms since 1970.
+    /// Those of them that were found empty at a start or a backup, with that time in ms since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub empty_starts: BTreeMap<VolumeName, u64>,
+    pub emptied_ms: BTreeMap<VolumeName, u64>,
     /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
@@ -57,7 +57,7 @@ impl Identity {
             had_files: false,
             had_data: false,
             with_data: BTreeSet::new(),
-            empty_starts: BTreeMap::new(),
+            emptied_ms: BTreeMap::new(),
             generation: Some(0),
             newer_backup: None,
             image_bytes: None,

@@ -118,7 +118,6 @@ fn a_backup_names_each_volume_whose_data_it_lacks() {
     assert_eq!(check(true, "data/rows").unwrap(), "");
     write("media/photo", "");
     assert_eq!(["", "media", ""].map(|exclude| check(true, exclude).unwrap()), ["media", "", "media"]);
-    volumes.note_empty_start(&claim.set).unwrap();
     write("media/index", "new");
     assert_eq!(check(true, "").unwrap(), "media");
     assert_eq!(check(false, "").unwrap(), "", "the owner has removed the backups");
