@@ -102,7 +102,8 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         }
         row["bytes"] = format_size(backup.bytes).into();
     }
-    for set in &volumes {
+    // Volumes whose restore has failed have that cause in the same field.
+    for set in volumes.iter().filter(|set| set.backup_tried_ms.is_some()) {
         for (task, cause) in [("backup", &set.backup_failure), ("verification", &set.verification_failure)] {
             if !cause.is_empty() {
                 let VolumesView { id, app, service, .. } = set;

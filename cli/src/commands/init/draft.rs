@@ -114,7 +114,8 @@ impl Draft {
                 [("starts with", &program.run), ("migrates with", &program.release_command)]
             {
                 let words = command.strip_prefix(&["sh", "-c"].map(str::to_owned)).unwrap_or(command);
-                if self.is_detected && !words.is_empty() {
+                // An imported file has commands or an image of its own.
+                if self.is_detected && self.source.is_none() && !words.is_empty() {
                     out::note(&out::harmless(&format!("  {label}: {}", words.join(" "))));
                 }
             }

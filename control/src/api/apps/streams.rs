@@ -156,7 +156,13 @@ async fn connect(
     let input: Wish = crate::api::changes::decode(input.as_bytes())?;
     let placements = api.store.list::<Placement>(&format!("{cluster}/"));
     let world = api.world();
-    let state = |placement: &Placement| world.instances.get(&placement.instance).map(|seen| seen.state);
+    let state = |placement: &Placement| {
+        world
+            .instances
+            .get(&placement.instance)
+            .filter(|_| world.hears_from(&placement.host))
+            .map(|seen| seen.state)
+    };
     let placement = choice::choose(cluster, placements, state, input.instance.as_deref())?;
     let to = match input.to {
         Target::Command { run, terminal } => {
