@@ -126,7 +126,11 @@ impl Builds {
             }
         };
         let full = async {
-            while !DiskSpace::of(&job.folder).is_ok_and(|disk| disk.free_bytes < self.keep_free_bytes) {
+            let is_below = |bytes| DiskSpace::of(&job.folder).is_ok_and(|disk| disk.free_bytes < bytes);
+            // A small build is not what fills the disk, and the end of a large one beside it frees the room.
+            while !(is_below(self.keep_free_bytes / 4)
+                || (is_below(self.keep_free_bytes) && self.measure(job).await > self.keep_free_bytes / 2))
+            {
                 tokio::time::sleep(FREE_SPACE_INTERVAL).await;
             }
             BuildError::DiskFull
