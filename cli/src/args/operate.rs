@@ -539,6 +539,9 @@ pub(crate) enum BackupsCommand {
         id: String,
         /// A new file, or `-` for stdout [default: backup-ID.tar]
         file: Option<PathBuf>,
+        /// Go on after a damaged file, and save what is left of it as NAME.atoll-damaged
+        #[arg(long)]
+        salvage: bool,
     },
     /// Write a backup into new volumes, and give them to the service
     Restore {

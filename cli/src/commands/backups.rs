@@ -47,7 +47,9 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         Some(BackupsCommand::Verify { of }) => {
             verify(&super::service_selection::resolve(Some(&of), global).await?, global).await
         }
-        Some(BackupsCommand::Download { id, file }) => download::run(&id, file, global).await,
+        Some(BackupsCommand::Download { id, file, salvage }) => {
+            download::run(&id, file, salvage, global).await
+        }
         Some(BackupsCommand::Restore { id, to }) => restore::run(&id, to, global).await,
         Some(BackupsCommand::Remove { volumes, force }) => {
             let api = api_to_change(global)?;

@@ -25,7 +25,9 @@ pub use folder::{Folder, NewFile};
 pub use http::{HttpError, StorageClient};
 pub use remote::RemoteRepository;
 pub use replica::{Replica, mirror};
-pub use repository::{BackupError, ReadBack, Repository, RepositoryMetadata, Retention, StoredBackup};
+pub use repository::{
+    BackupError, DamagePolicy, ReadBack, Repository, RepositoryMetadata, Retention, StoredBackup,
+};
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
 pub use source::IDENTITY_FILE;
 pub use storage::{FileName, Range, RepositoryFileKind, Storage};

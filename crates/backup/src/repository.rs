@@ -12,6 +12,7 @@ mod retention;
 mod staging;
 mod verify;
 
+pub use export::DamagePolicy;
 pub use metadata::RepositoryMetadata;
 pub use retention::Retention;
 pub use verify::ReadBack;
@@ -82,7 +83,9 @@ pub enum BackupError {
     #[error("a part of the backup can't be read: {0}")]
     Storage(String),
     /// An object of the repository does not match its authentication code.
-    #[error("a part of the backup is damaged: try another one")]
+    #[error(
+        "a part of the backup is damaged: try another one; `atoll backups download ID --salvage` gets the rest of a volume's files"
+    )]
     Damaged,
     /// The repository can't be opened without this file or folder.
     #[error(
@@ -291,7 +294,7 @@ mod tests {
         assert!(back.join("rows/empty").is_dir());
 
         let (mut archive, unpacked) = (Vec::new(), folder.path().join("unpacked"));
-        repository.clone().export(&second[1].id, &mut archive).unwrap();
+        repository.clone().export(&second[1].id, DamagePolicy::Fail, &mut archive).unwrap();
         tar::Archive::new(&archive[..]).unpack(&unpacked).unwrap();
         assert!(fs::read(unpacked.join("large")).unwrap() == large && unpacked.join("rows/empty").is_dir());
         assert_eq!(fs::read_to_string(unpacked.join("link")).unwrap(), "12");

@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-pub(super) async fn run(id: &str, file: Option<PathBuf>, global: &Global) -> Outcome {
+pub(super) async fn run(id: &str, file: Option<PathBuf>, salvage: bool, global: &Global) -> Outcome {
     let api = super::api(global)?;
     let path = file.unwrap_or_else(|| format!("backup-{:.SHORT$}.tar", encode(id)).into());
     if path == Path::new("-") {
@@ -20,7 +20,7 @@ pub(super) async fn run(id: &str, file: Option<PathBuf>, global: &Global) -> Out
             return Err(Failure::usage("with `-`, the output is a tar archive")
                 .fix("pipe it into `tar x`, or name a file"));
         }
-        return copy(&api, id, io::stdout(), Path::new("the output")).await.map(drop);
+        return copy(&api, id, salvage, io::stdout(), Path::new("the output")).await.map(drop);
     }
     if path.symlink_metadata().is_ok() {
         return Err(Failure::usage(format!("{} exists already", path.display())).fix("name a new file"));
@@ -29,7 +29,7 @@ pub(super) async fn run(id: &str, file: Option<PathBuf>, global: &Global) -> Out
     // An interrupted download leaves this file.
     let _absent = std::fs::remove_file(&partial);
     let file = create_new(&partial, 0o600).map_err(|cause| unwritable(&path, &cause))?;
-    let result = copy(&api, id, &file, &path).await.and_then(|bytes| {
+    let result = copy(&api, id, salvage, &file, &path).await.and_then(|bytes| {
         persist(file, &partial, &path).map(|()| bytes).map_err(|cause| unwritable(&path, &cause))
     });
     let bytes = result.inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
@@ -41,12 +41,16 @@ pub(super) async fn run(id: &str, file: Option<PathBuf>, global: &Global) -> Out
 }
 
 /// Returns the archive's size.
-async fn copy(api: &Api, id: &str, mut output: impl Write, name: &Path) -> Outcome<u64> {
+async fn copy(api: &Api, id: &str, salvage: bool, mut output: impl Write, name: &Path) -> Outcome<u64> {
     super::inconsistency::note_backup(api, id).await;
     let (mut bytes, mut last_report) = (0, Instant::now());
-    let advice =
-        "run this command again; `atoll backups verify APP/SERVICE` says whether the backup is damaged";
-    api.download(&format!("/v1/backups/{}/archive", encode(id)), advice, |chunk| {
+    let advice = "run this command again; `atoll backups verify APP/SERVICE` says whether the backup is damaged, and --salvage then gets the rest";
+    if salvage {
+        out::note(
+            "warning: files that end with .atoll-damaged are empty, or have zeros in place of their lost parts",
+        );
+    }
+    api.download(&format!("/v1/backups/{}/archive?salvage={salvage}", encode(id)), advice, |chunk| {
         bytes += chunk.len() as u64;
         if last_report.elapsed() >= SAY_EVERY {
             last_report = Instant::now();

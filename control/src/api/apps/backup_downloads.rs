@@ -6,15 +6,17 @@ use crate::apps::restores::verify_soon;
 use crate::state::caller::Caller;
 use crate::state::store::objects::Backups;
 use crate::tasks::backups::repository;
+use atoll_backup::DamagePolicy;
 use atoll_model::OrgName;
 use atoll_process::clock::unix_ms;
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{StatusCode, header};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::sync::{Mutex, PoisonError};
@@ -77,9 +79,16 @@ impl Write for BodyWriter {
     }
 }
 
+#[derive(Debug, Deserialize)]
+pub(in crate::api) struct DownloadParams {
+    #[serde(default)]
+    salvage: bool,
+}
+
 /// Downloads the files of a backup
 #[utoipa::path(get, path = "/v1/backups/{id}/archive",
-    params(("id" = String, Path, description = "the backup's id, or the beginning of it")),
+    params(("id" = String, Path, description = "the backup's id, or the beginning of it"),
+        ("salvage" = Option<bool>, Query, description = "goes on after a damaged file, which gets the ending `.atoll-damaged`")),
     responses((status = 200, body = Vec<u8>, content_type = "application/x-tar", description =
         "a tar archive with a folder for each volume; after a later error, the response breaks off"),
         (status = 404, body = Problem), (status = 409, body = Problem)))]
@@ -87,6 +96,7 @@ pub(in crate::api) async fn download(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    Query(params): Query<DownloadParams>,
 ) -> Result<Response, Problem> {
     let repositories = api.backups.clone().ok_or_else(no_storage)?;
     let (backups, id) = api.store.read(|store| find(store, &format!("{}/", caller.org), &id))?;
@@ -100,7 +110,8 @@ pub(in crate::api) async fn download(
     let export = tokio::spawn(async move {
         let name = repository(&backups.cluster, &backups.set);
         let work = repositories.work(&name, move |repository| {
-            let result = repository.export(&id, &mut writer);
+            let policy = if params.salvage { DamagePolicy::Salvage } else { DamagePolicy::Fail };
+            let result = repository.export(&id, policy, &mut writer);
             // Without the buffered rest, an early failure still gets its status.
             drop(writer.into_parts());
             result

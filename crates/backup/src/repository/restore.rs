@@ -230,7 +230,12 @@ mod tests {
             let finding = repository.verify(&id).unwrap_err().to_string();
             assert!(finding.contains(&pack[..8]), "{finding}");
             assert!(
-                repository.clone().export(&id, &mut Vec::new()).unwrap_err().to_string().contains("file: ")
+                repository
+                    .clone()
+                    .export(&id, crate::DamagePolicy::Fail, &mut Vec::new())
+                    .unwrap_err()
+                    .to_string()
+                    .contains("file: ")
             );
             repository.restore(&id, &folder.path().join(name)).unwrap_err().to_string()
         };
