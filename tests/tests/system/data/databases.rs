@@ -250,6 +250,12 @@ fn survives_zeros_after_a_power_cut(atoll: &Atoll, redis: &Database) {
 /// Returns how many rows were committed before the backup began.
 fn back_up_under_load(atoll: &Atoll, database: &Database) -> u64 {
     let _done = database.connect(atoll, database.schema).expect_code(0);
+    if database.kind == "mysql" {
+        // The view can be restored only once the server knows the function's owner.
+        let view = "create user other; grant all on app.* to other; \
+                    create definer=other function one() returns int deterministic return 1; create view v as select one();";
+        let _done = database.connect(atoll, view).expect_code(0);
+    }
     let _writer = database.writer(atoll);
     let count = || rows(&database.connect(atoll, database.read).expect_code(0)).unwrap_or(0);
     wait_until("rows are written", PATIENCE, || count() > 500);
