@@ -159,6 +159,13 @@ impl RecoverySource {
             Err(ListingError::Locked(_)) if !has_same_key => {
                 return Err(RecoveryError::WrongKey(self.location));
             }
+            Err(ListingError::Locked(name)) => {
+                let text = format!(
+                    "`{name}/config` or `{name}/keys/` is missing or damaged in the bucket: put it back from an earlier \
+                     version of the object, or from a copy"
+                );
+                return Err(RecoveryError::Unusable(text, Vec::new()));
+            }
             listing => listing.map_err(|error| RecoveryError::Bucket(error.to_string()))?,
         };
         let moved_to =
