@@ -23,6 +23,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex as Lock, OwnedMutexGuard, watch};
 
+/// The folder for a backup's dump, within the service's first volume.
+pub(crate) const DUMP_FOLDER: &str = "atoll-dump";
+/// Its name after a restore, so that the next backup leaves it to its owner.
+pub(crate) const RESTORED_DUMP_FOLDER: &str = "atoll-restored-dump";
 /// How often to look whether an instance has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// COMPAT(bc98f79): a file in the data folder that says that the volumes of version 0.1 have got their identities.

@@ -3,6 +3,7 @@
 pub(super) mod moves;
 pub(super) mod progress;
 
+use super::warnings::missing_advice;
 use super::{api, api_to_change, ids, lists};
 use crate::api::decode_all;
 use crate::api::{Api, encode};
@@ -102,13 +103,6 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
 pub(super) fn queue_note(VolumesView { id, backup_queued, .. }: &VolumesView) -> Option<String> {
     (!backup_queued.is_empty())
         .then(|| format!("the backup of {} is queued: {}", out::cell(id), out::harmless(backup_queued)))
-}
-
-/// What the owner of missing volumes can do.
-pub(super) fn missing_advice(app: &str) -> String {
-    format!(
-        "restore a backup (`atoll backups {app}`), or begin without the data (`atoll volumes remove ID --lost`)"
-    )
 }
 
 /// Warns if volumes lack some of the service's, or replace others whose instance control can't stop.

@@ -1,6 +1,5 @@
 //! Warnings about instances and lost hosts, for `status` and the commands that change an app.
 
-use super::volumes::missing_advice;
 use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
@@ -117,6 +116,13 @@ fn of_status(status: &AppStatus, kills_since_ms: u64, now_ms: u64) -> Vec<String
     lines.sort();
     lines.dedup();
     lines
+}
+
+/// What the owner of missing volumes can do.
+pub(super) fn missing_advice(app: &str) -> String {
+    format!(
+        "restore a backup (`atoll backups {app}`), or begin without the data (`atoll volumes remove ID --lost`)"
+    )
 }
 
 pub(super) fn note_warnings(warnings: &[String]) {

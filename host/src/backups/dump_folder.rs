@@ -2,6 +2,7 @@
 
 use crate::folder_usage::has_data;
 use crate::streams::ExecTarget;
+use crate::volumes::{DUMP_FOLDER, RESTORED_DUMP_FOLDER};
 use atoll_bundle::remove_tree;
 use atoll_model::Volume;
 use atoll_process::files::blocking;
@@ -11,24 +12,21 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 const VARIABLE: &str = "ATOLL_DUMP_DIR";
-/// Within the service's first volume.
-pub(crate) const NAME: &str = "atoll-dump";
-/// Its name after a restore, so that the next backup leaves it to its owner.
-pub(crate) const RESTORED_NAME: &str = "atoll-restored-dump";
 
 /// Renames the dump in volumes that were just restored. That of an earlier restore moves into it: it may have
 /// never been loaded, and then is the one with the data. Blocks.
 pub(super) fn keep_restored(set: &Path) -> io::Result<()> {
     for entry in fs::read_dir(set)? {
         let volume = entry?.path();
-        if !volume.is_symlink() && !volume.join(NAME).is_symlink() && volume.join(NAME).is_dir() {
-            if volume.join(RESTORED_NAME).symlink_metadata().is_ok() {
+        if !volume.is_symlink() && !volume.join(DUMP_FOLDER).is_symlink() && volume.join(DUMP_FOLDER).is_dir()
+        {
+            if volume.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok() {
                 // The dump's own files may have any name.
-                let names = (1..).map(|number| volume.join(NAME).join(format!("earlier-{number}")));
+                let names = (1..).map(|number| volume.join(DUMP_FOLDER).join(format!("earlier-{number}")));
                 let free = names.take(1_000).find(|path| path.symlink_metadata().is_err());
-                fs::rename(volume.join(RESTORED_NAME), free.ok_or(io::ErrorKind::AlreadyExists)?)?;
+                fs::rename(volume.join(RESTORED_DUMP_FOLDER), free.ok_or(io::ErrorKind::AlreadyExists)?)?;
             }
-            fs::rename(volume.join(NAME), volume.join(RESTORED_NAME))?;
+            fs::rename(volume.join(DUMP_FOLDER), volume.join(RESTORED_DUMP_FOLDER))?;
             fs::File::open(volume)?.sync_all()?;
         }
     }
@@ -51,8 +49,8 @@ impl DumpFolder {
         let parent = environment
             .get(&Volume { name, path: None, size_bytes: None }.variable())
             .ok_or("its volume has no path")?;
-        environment.insert(VARIABLE.to_owned(), format!("{parent}/{NAME}"));
-        let folder = Self(volume.join(NAME));
+        environment.insert(VARIABLE.to_owned(), format!("{parent}/{DUMP_FOLDER}"));
+        let folder = Self(volume.join(DUMP_FOLDER));
         folder.reset(volume).map_err(|cause| format!("${VARIABLE} can't be created: {cause}"))?;
         Ok(Some(folder))
     }
@@ -103,7 +101,7 @@ mod tests {
     #[test]
     fn no_part_of_a_dump_can_be_excluded() {
         let set = tempfile::tempdir().unwrap();
-        let dump = DumpFolder(set.path().join("data").join(NAME));
+        let dump = DumpFolder(set.path().join("data").join(DUMP_FOLDER));
         let is_refused = |path: &str| dump.check_included(set.path(), &[path.to_owned()]).is_err();
         assert_eq!(
             ["data", "data/atoll-dump", "data/atoll-dump/a", "data/atoll"].map(is_refused),
@@ -116,19 +114,19 @@ mod tests {
         let set = tempfile::tempdir().unwrap();
         let data = set.path().join("data");
         for content in ["first", "second"] {
-            fs::create_dir_all(data.join(NAME))
-                .and_then(|()| fs::write(data.join(NAME).join("rows"), content))
+            fs::create_dir_all(data.join(DUMP_FOLDER))
+                .and_then(|()| fs::write(data.join(DUMP_FOLDER).join("rows"), content))
                 .unwrap();
             keep_restored(set.path()).unwrap();
         }
-        let read = |path| fs::read_to_string(data.join(RESTORED_NAME).join(path)).unwrap();
+        let read = |path| fs::read_to_string(data.join(RESTORED_DUMP_FOLDER).join(path)).unwrap();
         assert_eq!(["earlier-1/rows", "rows"].map(read), ["first", "second"]);
     }
 
     #[test]
     fn empty_files_and_folders_are_no_dump() {
         let volume = tempfile::tempdir().unwrap();
-        let dump = DumpFolder(volume.path().join(NAME));
+        let dump = DumpFolder(volume.path().join(DUMP_FOLDER));
         fs::create_dir_all(dump.0.join("tables")).unwrap();
         for content in ["", "row"] {
             fs::write(dump.0.join("tables/a"), content).unwrap();

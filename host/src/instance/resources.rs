@@ -2,8 +2,8 @@
 //! that is still in a dump.
 
 use super::Instance;
-use crate::backups::dump_folder::RESTORED_NAME;
 use crate::disk::DiskSpace;
+use crate::volumes::RESTORED_DUMP_FOLDER;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -30,7 +30,7 @@ impl Shortages {
         };
         let dump = || {
             format!(
-                "a restore has put a dump into `{RESTORED_NAME}` of its volume, and has not loaded it: do that if data is missing, and then delete it"
+                "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: do that if data is missing, and then delete it"
             )
         };
         [self.has_full_volumes.then(volumes), self.has_restored_dump.then(dump), self.oom_warning()]
@@ -57,8 +57,9 @@ impl Instance {
         let measurement = spawn_blocking(move || {
             let space =
                 image.and_then(|image| image.size_bytes().and_then(|_| DiskSpace::of(&image.folder).ok()));
-            let has_dump =
-                volumes.iter().any(|volume| volume.folder.join(RESTORED_NAME).symlink_metadata().is_ok());
+            let has_dump = volumes
+                .iter()
+                .any(|volume| volume.folder.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok());
             (space, has_dump, cgroups.oom_kills(&instance, container_pid))
         });
         let (space, has_restored_dump, oom_kills) = measurement.await.unwrap_or_default();

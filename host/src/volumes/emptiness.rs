@@ -1,7 +1,6 @@
 //! Keeps backups of emptied volumes from replacing those with their data.
 
-use super::{Identity, VolumeError, Volumes, disk};
-use crate::backups::dump_folder;
+use super::{DUMP_FOLDER, Identity, RESTORED_DUMP_FOLDER, VolumeError, Volumes, disk};
 use crate::folder_usage::has_data;
 use atoll_model::{ObjectId, VolumeName};
 use atoll_process::clock::unix_ms;
@@ -94,7 +93,7 @@ fn with_data(folder: &Path, names: &BTreeSet<VolumeName>, excluded: &[PathBuf]) 
 /// Dumps don't count here: that of an empty database is no empty file.
 fn with_own_data(folder: &Path, names: &BTreeSet<VolumeName>) -> BTreeSet<VolumeName> {
     let dumps_of = |name: &VolumeName| {
-        [dump_folder::NAME, dump_folder::RESTORED_NAME].map(|dump| folder.join(name.as_str()).join(dump))
+        [DUMP_FOLDER, RESTORED_DUMP_FOLDER].map(|dump| folder.join(name.as_str()).join(dump))
     };
     with_data(folder, names, &Vec::from_iter(names.iter().flat_map(dumps_of)))
 }
