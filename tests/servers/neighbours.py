@@ -1,4 +1,4 @@
-"""One organization exhausts the disk, the edge and the logs of a server in turn, while another one's app takes writes."""
+"""One organization exhausts the resources of a server in turn, while another one's app takes writes."""
 
 import shlex
 import shutil
@@ -54,13 +54,17 @@ class Neighbour:
 
     @contextmanager
     def writes_during(self, name):
-        """No write may fail. The latencies are only reported."""
-        results, stop = [], threading.Event()
+        """No request may fail. The latencies are only reported."""
+        writes, reads, stop = [], [], threading.Event()
+
+        def request(path, method):
+            body, seconds = curl("shop", path, f"-X{method} -w ' %{{time_total}}'").rsplit(" ", 1)
+            return float(seconds) * 1000, body
 
         def write():
             for number in range(len(self.acknowledged), WRITES_MAX):
-                body, seconds = curl("shop", f"/write/{number}", "-XPOST -w ' %{time_total}'").rsplit(" ", 1)
-                results.append((float(seconds) * 1000, body, str(number)))
+                writes.append((*request(f"/write/{number}", "POST"), str(number)))
+                reads.append(request("/", "GET"))
                 if stop.wait(0.05):
                     return
 
@@ -72,10 +76,12 @@ class Neighbour:
         finally:
             stop.set()
             writer.join()
-        times = sorted(time for time, _, _ in results)
-        print(f"    {len(times)} writes, p50 {times[len(times) // 2]:.0f} ms, p99 {times[len(times) * 99 // 100]:.0f} ms", flush=True)
-        assert {body for _, body, _ in results} == {"written"}, [result for result in results if result[1] != "written"]
-        self.acknowledged |= {number for _, _, number in results}
+        for kind, results in ("synced writes", writes), ("reads", reads):
+            times = sorted(result[0] for result in results)
+            print(f"    {len(times)} {kind}, p50 {times[len(times) // 2]:.0f} ms, p99 {times[len(times) * 99 // 100]:.0f} ms", flush=True)
+        assert {body for _, body, _ in writes} == {"written"}, [result for result in writes if result[1] != "written"]
+        assert not (failed := [body for _, body in reads if not body.startswith("none\n")]), failed
+        self.acknowledged |= {number for _, _, number in writes}
 
     def check(self):
         page = wait_until("the app serves", TIMEOUT, lambda: curl("shop", "/", "-f"))
@@ -118,12 +124,24 @@ def free_mebibytes():
     return int(server(f"df -m --output=avail {DATA}").split()[-1])
 
 
-def flood(app, file, cause="outside its volumes", launcher=""):
+def flood(app, file="", cause="outside its volumes", launcher="", script=""):
     wait_until("the app runs", TIMEOUT, lambda: inside(app, "echo up").strip() == "up")
     server("rm -f /filler; sync")
     server(f"fallocate -l {free_mebibytes() - 1700}M /filler")
-    inside(app, f"{FLOOD.format(launcher)} >{file}")
+    inside(app, script or f"{FLOOD.format(launcher)} >{file}")
     wait_until("its output says why", 60, lambda: cause in atoll(f"logs {app}", "globex"))
+
+
+def deleted_files():
+    """A program and a container each write to a file that has no name, once they are told to."""
+    script = "(until [ -f /tmp/go ]; do {0} sleep 1; done; exec >/{1}; {0} rm /tmp/go /{1}; " + FLOOD + "; {0} sleep 999) & exec {2}"
+    for app, keys, *words in (
+        ("spool", 'files = ["web.pl"]', "", "tmp/spool", "perl web.pl"),
+        ("boxed-spool", CONTAINER, "busybox", "spool", "busybox httpd -f -p 8080"),
+    ):
+        server("rm -f /filler")
+        deploy("globex", app, f'run = ["sh", "-c", "{script.format(*words).replace("$", "$$")}"]\n{keys}')
+        flood(app, script=f"{words[0]} mkdir -p /tmp; : >/tmp/go")
 
 
 def disk():
@@ -140,6 +158,11 @@ def preallocation():
     wait_until("the host takes the space back", TIMEOUT, lambda: "allocated and not written" in atoll("logs hog", "globex"))
     assert free_mebibytes() > 1500
     wait_until("the app has its data", TIMEOUT, lambda: inside("hog", "cat $VOLUME_DATA/marker").strip() == "kept")
+
+
+def builds():
+    command = "perl -e '$end = time + 30; fork for 1..4; 1 while time < $end; 1 while wait > 0'"
+    deploy("globex", "busy", f'run = ["perl", "web.pl"]\nbuild.install = "{command}"\n' + volume())
 
 
 def deploy_and_back_up(size):
@@ -184,8 +207,11 @@ def neighbours():
     install()
     neighbour = drill()
     with neighbour.writes_during("builds, and a container's disk"):
+        builds()
         container_limits()
         flood("box", "/log", launcher="busybox")
+    with neighbour.writes_during("deleted files"):
+        deleted_files()
     with step("a power cut"):
         assert curl("shop", "/write/last") == "written"
         neighbour.acknowledged.add("last")
