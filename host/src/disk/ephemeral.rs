@@ -52,7 +52,8 @@ impl EphemeralStorage {
 
     /// Frees the space, after the program has ended.
     pub(crate) fn discard(&self) -> io::Result<()> {
-        remove_tree(&self.folder.join(JOB_VOLUMES)).and(self.remove_files())
+        remove_tree(&self.folder.join(JOB_VOLUMES))?;
+        self.remove_files()
     }
 
     fn remove_files(&self) -> io::Result<()> {

@@ -140,7 +140,7 @@ mod tests {
                 }))
             }));
             let space = DiskSpace { total_bytes: 10 << 30, free_bytes: free << 20 };
-            growth.observe(&orgs.iter().cloned().flatten().collect(), space.pressure());
+            growth.observe(&orgs.iter().flat_map(Clone::clone).collect(), space.pressure());
             let victims = (0..99).map_while(|_| growth.evict(&orgs, |_| true, space));
             victims.map(|(set, _)| names[&set].as_str()).collect()
         })
