@@ -48,7 +48,7 @@ pub const LOOKED_FOR: &[&str] = &[
 /// The languages. Node comes after those whose apps often have a package.json for their assets.
 const SERVERS: &[Provider] =
     &[python::detect, ruby::detect, php::detect, node::server, go::detect, rust::detect, java::detect];
-/// What a folder without a server may be.
+/// The providers for a folder without a server.
 const FALLBACKS: &[Provider] = &[node::site, site::detect, node::dependencies];
 /// Folders in which repositories keep several programs.
 const GROUPS: &[&str] = &["", "apps", "services", "packages"];

@@ -118,7 +118,7 @@ fn of_status(status: &AppStatus, kills_since_ms: u64, now_ms: u64) -> Vec<String
     lines
 }
 
-/// What the owner of missing volumes can do.
+/// The advice for the owner of missing volumes.
 pub(super) fn missing_advice(app: &str) -> String {
     format!(
         "restore a backup (`atoll backups {app}`), or begin without the data (`atoll volumes remove ID --lost`)"

@@ -1,4 +1,4 @@
-//! What the owner of some files knows about their backup.
+//! A backup's metadata, and the tags and warnings that follow from it.
 
 /// Begins the warning of a backup that lacks a part. Control and the CLI get only that text.
 const INCOMPLETE: &str = "it lacks ";

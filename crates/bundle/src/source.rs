@@ -60,7 +60,7 @@ pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, 
     Ok(bundle)
 }
 
-/// Those of some files in a canonical `context` that git ignores, unless `.atollignore` takes them in.
+/// Selects the files in a canonical `context` that git ignores, unless `.atollignore` takes them in.
 pub fn ignored_by_git<'p>(
     context: &Path,
     rules: &SourceRules,

@@ -27,7 +27,7 @@ struct FileHolder {
 }
 
 impl DeletedFiles {
-    /// Those on a device, and in containers' layers, which have a device number of their own.
+    /// Finds the deleted files on a device, and in containers' layers, which have a device number of their own.
     pub(crate) fn find(device: u64) -> Self {
         let holders = stat::pids().into_iter().filter_map(|pid| {
             let descriptors =

@@ -30,7 +30,7 @@ pub(crate) struct Identity {
     /// The volumes that have had data in a backup, also in the one that they were restored from.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub with_data: BTreeSet<VolumeName>,
-    /// Those of them that were found empty at a start or a backup, with that time in ms since 1970.
+    /// The volumes that were found emptied at a start or a backup, with that time in ms since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub emptied_ms: BTreeMap<VolumeName, u64>,
     /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.

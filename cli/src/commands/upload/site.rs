@@ -19,7 +19,7 @@ pub(super) enum SitePackError {
     Site(#[from] atoll_site::SiteError),
 }
 
-/// What becomes of the files in a source folder that `.gitignore` matches.
+/// The policy for the files in a source folder that `.gitignore` matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IgnoredFiles {
     /// The folder comes from a push, which has only committed files.

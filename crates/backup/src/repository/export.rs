@@ -10,7 +10,7 @@ use tar::{EntryType, Header};
 /// The chunker's maximum. A host has written the index, which could claim more.
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
 
-/// What an archive does with a file that can't be read to its end.
+/// An archive's policy for a file that can't be read to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagePolicy {
     /// It ends there.

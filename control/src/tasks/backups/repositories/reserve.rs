@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What an organization may add to a disk that is low, so that small backups go on after a neighbour has filled it.
+/// An organization's allowance on a disk that is low, so that small backups go on after a neighbour has filled it.
 const ALLOWANCE_BYTES: u64 = 64 << 20;
 
 /// The bytes that each organization has written into the disk's reserve. Clones share them.
