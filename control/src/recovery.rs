@@ -161,8 +161,8 @@ impl RecoverySource {
             }
             Err(ListingError::Locked(name)) => {
                 let text = format!(
-                    "`{name}/config` or `{name}/keys/` is missing or damaged in the bucket: put it back from an earlier \
-                     version of the object, or from a copy"
+                    "`{name}/config` and all of `{name}/snapshots/` are damaged in the bucket: put them back from earlier \
+                     versions of the objects, or from a copy"
                 );
                 return Err(RecoveryError::Unusable(text, Vec::new()));
             }

@@ -1,9 +1,10 @@
-//! Opens the repository of a folder's backups. Its modules make, check and restore them.
+//! The repository of a folder's backups. Its modules make, check and restore them.
 
 mod archive;
 mod contents;
 mod export;
 mod metadata;
+mod open;
 mod read_ahead;
 mod reader;
 mod repair;
@@ -17,21 +18,13 @@ pub use metadata::RepositoryMetadata;
 pub use retention::Retention;
 pub use verify::ReadBack;
 
-use crate::source::FirstReadError;
-use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
-use aws_lc_rs::hmac;
-use rustic_core::repofile::MasterKey;
+use crate::storage::{RepositoryFileKind, Storage};
+use rustic_core::RusticError;
 use rustic_core::repofile::SnapshotFile;
-use rustic_core::{
-    ConfigOptions, Credentials, KeyOptions, Open, OpenStatus, Repository as Restic, RepositoryBackends,
-    RepositoryOptions, RusticError, RusticResult,
-};
 use rustix::io::Errno;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Size of the files in which a repository keeps contents. Each is in memory while it is sent.
-const PACK_SIZE: &str = "16MiB";
 /// The tag of a backup that has found its repository damaged.
 const REPAIR_TAG: &str = "repair";
 /// The prefix of the tag with a backup's generation.
@@ -87,12 +80,12 @@ pub enum BackupError {
         "a part of the backup is damaged: try another one; `atoll backups download ID --salvage` gets the rest of a volume's files"
     )]
     Damaged,
-    /// The repository can't be opened without this file or folder.
+    /// No key file is intact, and the repository's key does not follow from the password.
     #[error(
-        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back. If not, and the \
+        "`keys` of these backups is missing or damaged in the storage: the operator can put it back. If not, and the \
          volumes still have their data, remove the backups and make a new one"
     )]
-    Unusable(&'static str),
+    MissingKey,
     #[error(
         "these backups were made with another key: the operator puts the earlier `backups.key` back into control's data \
          folder, and restarts control"
@@ -128,69 +121,6 @@ impl From<Box<RusticError>> for BackupError {
 }
 
 impl Repository {
-    fn connect(&self, read_error: FirstReadError) -> RusticResult<Restic<()>> {
-        let storage = Arc::new(Backend { storage: Arc::clone(&self.storage), read_error });
-        Restic::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(storage, None))
-    }
-
-    fn open(&self, read_error: FirstReadError) -> Result<Restic<OpenStatus>, BackupError> {
-        self.connect(read_error.clone())?.open(&Credentials::password(&self.password)).map_err(|error| {
-            let lacks_key = || self.scan(RepositoryFileKind::Keys).is_ok_and(|scan| scan.intact == 0);
-            match read_error.first() {
-                Some(_) => error.into(),
-                None if lacks_key() => BackupError::Unusable("keys"),
-                None if error.is_incorrect_password() => BackupError::WrongKey,
-                None => BackupError::Unusable("config"),
-            }
-        })
-    }
-
-    fn open_or_create(&self) -> Result<Restic<OpenStatus>, BackupError> {
-        let list = |kind| self.storage.list(kind).map_err(BackupError::Failed);
-        let has_config = !list(RepositoryFileKind::Config)?.is_empty();
-        if (has_config && !list(RepositoryFileKind::Keys)?.is_empty())
-            || !list(RepositoryFileKind::Snapshots)?.is_empty()
-        {
-            return self.open(FirstReadError::default());
-        }
-        // An attempt that was interrupted may have left a key, which would open nothing but hide the new one.
-        for (id, _) in list(RepositoryFileKind::Keys)? {
-            if let Some(key) = FileName::new(RepositoryFileKind::Keys, &id) {
-                self.storage.remove(&key).map_err(BackupError::Failed)?;
-            }
-        }
-        let mut config = ConfigOptions::default().set_datapack_growfactor(0_u32);
-        config.set_datapack_size = PACK_SIZE.parse().ok();
-        let (restic, key) =
-            (self.connect(FirstReadError::default())?, Credentials::Masterkey(self.master_key()));
-        let restic = match has_config {
-            true => restic.open(&key).map_err(|_| BackupError::Unusable("keys"))?,
-            false => restic.init(&key, &KeyOptions::default(), &config)?,
-        };
-        restic.add_key(&self.password, &KeyOptions::default())?;
-        Ok(restic)
-    }
-
-    /// The key of a new repository. It follows from the password, which is a random key itself, so that a repository
-    /// stays readable if an operator copies that of another storage into it.
-    fn master_key(&self) -> MasterKey {
-        let tag =
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, self.password.as_bytes()), b"atoll master key");
-        let (bytes, mut key) = (tag.as_ref(), MasterKey::new());
-        [key.encrypt, key.mac.k, key.mac.r] =
-            [&bytes[..32], &bytes[32..48], &bytes[48..]].map(<[u8]>::to_vec);
-        key
-    }
-
-    /// Opens it with the key of `open`, which saves deriving that from the password again.
-    fn reopen(
-        &self,
-        open: &Restic<impl Open>,
-        read_error: FirstReadError,
-    ) -> RusticResult<Restic<OpenStatus>> {
-        self.connect(read_error)?.open(&Credentials::Masterkey(open.key()))
-    }
-
     fn check_exists(&self, id: &str) -> Result<(), BackupError> {
         let snapshots = self.storage.list(RepositoryFileKind::Snapshots).map_err(BackupError::Storage)?;
         if snapshots.iter().any(|(listed, _)| listed == id) {

@@ -1,6 +1,5 @@
 //! Reads packs in large ranges, and answers the library's reads of single blobs from them.
 
-use super::metadata::{KEYS_MAX, is_affordable};
 use crate::storage::{FileName, Range, RepositoryFileKind, Storage};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -59,9 +58,7 @@ impl ReadAhead {
 
 impl Storage for ReadAhead {
     fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
-        let mut files = self.storage.list(kind)?;
-        files.truncate(if kind == RepositoryFileKind::Keys { KEYS_MAX } else { usize::MAX });
-        Ok(files)
+        self.storage.list(kind)
     }
 
     fn read(&self, file: &FileName, range: Option<Range>) -> Result<Bytes, String> {
@@ -69,9 +66,7 @@ impl Storage for ReadAhead {
             return Ok(content);
         }
         let Some(range) = range.filter(|range| range.length <= SMALL_BLOB_BYTES) else {
-            let content = self.storage.read(file, range)?;
-            let is_refused = file.kind() == RepositoryFileKind::Keys && !is_affordable(&content);
-            return if is_refused { Err(format!("{} is damaged", file.path())) } else { Ok(content) };
+            return self.storage.read(file, range);
         };
         let offset = range.offset - range.offset % BLOCK_BYTES;
         let block = self.prefetch(file, Range { offset, length: BLOCK_BYTES + SMALL_BLOB_BYTES })?;

@@ -59,7 +59,7 @@ pub(super) struct Scan {
     pub damaged: Vec<FileName>,
 }
 
-/// A storage that does not list some of its files.
+/// A storage that neither lists nor writes some of its files.
 #[derive(Debug)]
 pub(super) struct WithoutFiles {
     pub storage: Arc<dyn Storage>,
@@ -78,7 +78,7 @@ impl Storage for WithoutFiles {
     }
 
     fn write(&self, file: &FileName, content: Bytes) -> Result<(), String> {
-        self.storage.write(file, content)
+        if self.hidden.contains(file) { Ok(()) } else { self.storage.write(file, content) }
     }
 
     fn remove(&self, file: &FileName) -> Result<(), String> {
@@ -91,7 +91,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::{Folder, ReadBack, Retention};
-    use RepositoryFileKind::{Config, Data, Index, Keys, Snapshots};
+    use RepositoryFileKind::{Data, Index, Snapshots};
     use std::fs;
     use std::path::PathBuf;
 
@@ -191,20 +191,5 @@ mod tests {
             finding.contains("is whole, but an earlier") && finding.contains(&earlier.id[..8]),
             "{finding}"
         );
-    }
-
-    #[test]
-    fn a_missing_configuration_or_key_is_named_and_not_replaced() {
-        let fixture = Fixture::new();
-        let first = fixture.back_up().unwrap();
-        for kind in [Config, Keys] {
-            let file = &fixture.files(kind)[0];
-            fs::rename(file, fixture.path("away")).unwrap();
-            assert!(matches!(fixture.back_up(), Err(BackupError::Unusable(name)) if name == kind.as_str()));
-            fs::rename(fixture.path("away"), file).unwrap();
-        }
-        fixture.repository.verify(&first.id).unwrap();
-        flip(&fixture.files(Config)[0], 40);
-        assert!(matches!(fixture.back_up(), Err(BackupError::Unusable("config"))));
     }
 }

@@ -72,7 +72,7 @@ impl Repositories {
         })
     }
 
-    /// The backups in a repository, oldest first. It is opened only if it has others than `known`: that takes scrypt.
+    /// The backups in a repository, oldest first. It is opened only if it has others than `known`: that may take scrypt.
     pub(crate) async fn backups(
         &self,
         repository: &str,
