@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-const COLUMNS: [Column; 9] = [
+const COLUMNS: [Column; 10] = [
     Column("ID", "id"),
     Column("APP", "app"),
     Column("SERVICE", "service"),
@@ -32,6 +32,7 @@ const COLUMNS: [Column; 9] = [
     Column("AGE", "created_ms"),
     Column("VERIFIED", "verified"),
     Column("VOLUMES STATE", "volumes_state"),
+    Column("REGION", "region"),
 ];
 /// How long a backup waits for a host that may only be restarting.
 const HOST_TIMEOUT: Duration = Duration::from_secs(30);
