@@ -4,7 +4,7 @@ mod edit;
 mod template;
 
 use super::deploy::parse_manifest;
-use crate::args::{AddArgs, Database, DatabaseRuntime, Global};
+use crate::args::{AddArgs, DatabaseRuntime, Global};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::nodes::{Ready, RegionReady};
@@ -64,11 +64,6 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     replace(&args.file, &edited)
         .map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
     report(&manifest, &service, variable, &clients);
-    if args.database == Database::Mysql {
-        out::note(
-            "warning: its backups are dumps, which round FLOAT columns to six digits: use DOUBLE or DECIMAL",
-        );
-    }
     if variable == "DATABASE_URL" {
         note_current_data(&manifest, &clients);
     }

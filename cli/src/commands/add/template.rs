@@ -50,11 +50,7 @@ impl DatabaseService {
                 None => Some(line),
             }
         });
-        let [server, client, dump] = if is_mariadb {
-            ["mariadbd", "mariadb", "mariadb-dump"]
-        } else {
-            ["mysqld", "mysql", "mysqldump"]
-        };
+        let [server, client] = if is_mariadb { ["mariadbd", "mariadb"] } else { ["mysqld", "mysql"] };
         let values = [
             ("@name@", self.name.as_str()),
             ("@region@", self.region.as_str()),
@@ -62,7 +58,6 @@ impl DatabaseService {
             ("@unprivileged@", if self.image.is_some() { "" } else { "$$unprivileged " }),
             ("@server@", server),
             ("@client@", client),
-            ("@dump@", dump),
             ("@image@", &toml_edit::Value::from(self.image.as_deref().unwrap_or_default()).to_string()),
         ];
         values
@@ -81,12 +76,12 @@ impl Database {
         }
     }
 
-    /// Debian's package with its programs.
+    /// Debian's packages with its programs.
     pub(super) const fn package(self) -> &'static str {
         match self {
             Self::Postgres => "postgresql",
             Self::Redis => "redis-server",
-            Self::Mysql => "mariadb-server",
+            Self::Mysql => "mariadb-server mariadb-backup",
         }
     }
 

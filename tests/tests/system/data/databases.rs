@@ -1,4 +1,4 @@
-//! Databases of `atoll add`, with the real PostgreSQL, Redis and MariaDB.
+//! Databases of `atoll add`, with the real PostgreSQL, Redis, MySQL and MariaDB.
 
 use atoll_testkit::{Atoll, CliOutput, Options, Platform, containers, require, wait_until};
 use std::fs;
@@ -53,6 +53,11 @@ const SQL_SCHEMA: &str = "create table orders (id int primary key, note text); c
 const SQL_WRITE: &str =
     "begin; insert into orders values (&, repeat(md5('&'), 30)); update total set n = n + 1; commit;";
 const SQL_READ: &str = "select count(*), coalesce(max(id), 0), (select n from total) from orders;\n";
+/// A dump can't load the first view without its function's owner, fails at the second, and rounds the number.
+const MYSQL_EDGE_CASES: &str = "create user other; grant all on app.* to other; \
+    create definer=other function unit() returns int deterministic return 1; create view v as select unit() n; \
+    create table gone (n int); create view stale as select n from gone; drop table gone; \
+    set sql_mode = ''; create table floats (x float) engine=MyISAM; insert into floats values (1234567);";
 
 const DATABASES: [Database; 3] = [
     Database {
@@ -157,6 +162,39 @@ fn databases_in_containers_are_restored_with_every_committed_row() {
     restore_under_load(engine.options(&["cdg", "was"]), &DATABASES[..2], true);
 }
 
+/// The template for MySQL's image, with the same server as a program of the host.
+#[test]
+fn mysql_is_restored_from_a_clone() {
+    require!("basics", "mysql", "root", "namespaces");
+    let platform = Platform::start(without_engine());
+    let (atoll, folder, mysql) = (platform.atoll(), shop(&platform), &DATABASES[2]);
+    let _done =
+        atoll.run_in(&folder, &["add", "mysql", "--name", "mysql", "--runtime", "image"]).expect_code(0);
+    let programs = fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/mysql/bin")).unwrap();
+    let manifest = fs::read_to_string(folder.join("atoll.toml"))
+        .unwrap()
+        .replace("image        = \"mysql:8.4\"\nuser         = \"mysql\"", "files = []")
+        .replace(", path = \"/var/lib/mysql\"", "")
+        .replace("{ MYSQL_USER", &format!("{{ PATH = \"{}:/usr/bin\", MYSQL_USER", programs.display()));
+    fs::write(folder.join("atoll.toml"), manifest).unwrap();
+    platform.deploy(&folder);
+
+    let _done = mysql.connect(&atoll, MYSQL_EDGE_CASES).expect_code(0);
+    // The second round clones a server that has started from a clone.
+    for _ in 0..2 {
+        let _done = atoll.run(&["backups", "create", "shop/mysql"]).expect_code(0);
+        let _done = mysql.connect(&atoll, "drop table floats;").expect_code(0);
+        let backups = platform.api("/v1/backups?app=shop");
+        let _done = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+        check_mysql_edge_cases(&atoll);
+    }
+}
+
+fn check_mysql_edge_cases(atoll: &Atoll) {
+    let output = DATABASES[2].connect(atoll, "select x + 0e0, n from floats, v;").expect_code(0);
+    assert_eq!(output.stdout, "1234567\t1\n");
+}
+
 fn without_engine() -> Options {
     Options::regions(&["cdg", "was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock"])
 }
@@ -196,6 +234,9 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
             "{}: {committed}, {restored}, {latest}",
             database.kind
         );
+        if database.kind == "mysql" {
+            check_mysql_edge_cases(&atoll);
+        }
         wait_until("the app reaches it", PATIENCE, || rows(&database.read_by_url(&atoll)) == Some(restored));
 
         // A restart does not go back to the backup.
@@ -251,10 +292,7 @@ fn survives_zeros_after_a_power_cut(atoll: &Atoll, redis: &Database) {
 fn back_up_under_load(atoll: &Atoll, database: &Database) -> u64 {
     let _done = database.connect(atoll, database.schema).expect_code(0);
     if database.kind == "mysql" {
-        // The view can be restored only once the server knows the function's owner.
-        let view = "create user other; grant all on app.* to other; \
-                    create definer=other function one() returns int deterministic return 1; create view v as select one();";
-        let _done = database.connect(atoll, view).expect_code(0);
+        let _done = database.connect(atoll, MYSQL_EDGE_CASES).expect_code(0);
     }
     let _writer = database.writer(atoll);
     let count = || rows(&database.connect(atoll, database.read).expect_code(0)).unwrap_or(0);
