@@ -102,7 +102,7 @@ pub(crate) async fn run(
         }
         // A container engine reports SIGKILL as a shell does.
         (ExitInfo { status: 137, .. } | ExitInfo { signal: 9, .. }, _) => {
-            Err(format!("`{name}` was killed, as in a restart or for lack of memory: see `atoll logs`"))
+            Err(format!("`{name}` was killed, as when its instance stops, or for lack of memory: see `atoll logs`"))
         }
         (ExitInfo { status, signal: 0 }, errors) => {
             Err(CheckError::failed(&name, &format!("exit status: {status}"), &errors).to_string())

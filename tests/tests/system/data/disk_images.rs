@@ -86,6 +86,13 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
     });
     ledger.write();
 
+    // As after a rollback, no instance of the larger size is left.
+    let _stops = ledger.run(&["delete", "ledger", "--yes"]).expect_code(0);
+    let smaller = ledger.deploy("cdg", "size = '20MiB'").expect_code(0);
+    assert!(smaller.stderr.contains("earlier size of 40 MiB"), "{smaller:?}");
+    ledger.write();
+    let _again = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
+
     let former = ledger.id();
     back_up_and_restore(&ledger);
     fill(&ledger, HOSTS[0], 40);
