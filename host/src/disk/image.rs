@@ -122,10 +122,11 @@ impl DiskImage {
     pub(crate) fn grow(&self, size_bytes: u64) -> io::Result<()> {
         let geometry = Geometry { size_bytes, ..self.geometry().ok_or(io::ErrorKind::NotFound)? };
         let device = self.device()?;
-        self.allocate(geometry)?;
+        // The new part is sparse at first, so that it takes no space if the kernel refuses.
+        let file = self.open_with_room(geometry)?;
+        file.set_len(geometry.file_bytes().max(file.metadata()?.len())).and_then(|()| file.sync_all())?;
         run_unconfined("losetup", &[&"--set-capacity", &device])?;
         run_unconfined("resize2fs", &[&device, &format!("{}M", geometry.file_bytes() / MIB)])?;
-        // The kernel has zeroed some of the new blocks by punching holes.
         self.allocate(geometry).and_then(|()| self.set_geometry(geometry))
     }
 
@@ -145,6 +146,12 @@ impl DiskImage {
     }
 
     fn allocate(&self, geometry: Geometry) -> io::Result<()> {
+        let file = self.open_with_room(geometry)?;
+        fallocate(&file, FallocateFlags::empty(), 0, geometry.file_bytes())?;
+        file.sync_all()
+    }
+
+    fn open_with_room(&self, geometry: Geometry) -> io::Result<File> {
         let (file, space) = (File::options().write(true).open(&self.file)?, DiskSpace::of(&self.file)?);
         let needed = geometry.file_bytes().saturating_sub(file.metadata()?.blocks() * 512);
         let available = space.free_bytes.saturating_sub(space.reserve_bytes());
@@ -154,8 +161,7 @@ impl DiskImage {
                 format!("that takes {needed} of the host's disk, which has {available} left for apps");
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
-        fallocate(&file, FallocateFlags::empty(), 0, geometry.file_bytes())?;
-        file.sync_all()
+        Ok(file)
     }
 
     fn geometry(&self) -> Option<Geometry> {

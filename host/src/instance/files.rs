@@ -172,7 +172,8 @@ impl Instance {
                 }
             };
             let image_bytes = mounting.as_ref().and_then(MountProgress::image_bytes);
-            let size_limits = match mounting.as_ref().is_some_and(MountProgress::is_held_by_another) {
+            // Only a deploy may fail for a smaller `size`: a rollback has nothing to fall back on.
+            let size_limits = match context.replaces_older_revision(&record) {
                 true => volumes::size::below_image(size_limits, image_bytes),
                 false => volumes::size::unenforced(size_limits, image_bytes),
             };

@@ -73,11 +73,6 @@ impl MountProgress {
         self.volumes.image_of(&self.claim.set).size_bytes()
     }
 
-    /// Whether the previous instance still has the volumes, and so goes on if this start fails.
-    pub(super) fn is_held_by_another(&self) -> bool {
-        !self.is_held && self.volumes.try_hold(&self.claim.set).is_none()
-    }
-
     /// Takes the volumes if neither an instance nor a move has them.
     pub(super) fn try_lock(&self) -> Option<VolumeLock> {
         self.volumes.try_hold(&self.claim.set).filter(|_| !self.volumes.is_moving(&self.claim.set))

@@ -145,7 +145,7 @@ impl Volumes {
     ) -> io::Result<Option<ImageCopy>> {
         let image = self.image_of(set);
         if image.size_bytes().is_some_and(|current| current < size_bytes) {
-            match image.grow(size_bytes) {
+            match self.lock_images().and_then(|_lock| image.grow(size_bytes)) {
                 // The kernel refuses it to a container without CAP_SYS_RESOURCE.
                 Err(cause) if cause.kind() != io::ErrorKind::StorageFull => {
                     tracing::info!(volumes = %set, %cause, "a disk image can't grow in place, and is copied");

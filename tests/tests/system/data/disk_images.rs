@@ -79,16 +79,17 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
     wait_until("the old folder is removed", TIMEOUT, || !plain.with_extension("replaced").exists());
 
     assert!(ledger.deploy("cdg", "size = '2MiB'").expect_code(3).stderr.contains("is full"));
+    let image = fs::File::open(plain.with_extension("img")).unwrap();
     let _grows = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
+    let image = image.metadata().unwrap();
+    assert!(image.nlink() == 1 || image.blocks() * 512 < 40 << 20, "an image that was copied has not grown");
     fill(&ledger, HOSTS[0], 40);
     wait_until("the instance warns", TIMEOUT, || {
         ledger.platform.instances("ledger")[0].to_string().contains("85 % full")
     });
     ledger.write();
 
-    // As after a rollback, no instance of the larger size is left.
-    let _stops = ledger.run(&["delete", "ledger", "--yes"]).expect_code(0);
-    let smaller = ledger.deploy("cdg", "size = '20MiB'").expect_code(0);
+    let smaller = ledger.run(&["rollback", "ledger"]).expect_code(0);
     assert!(smaller.stderr.contains("earlier size of 40 MiB"), "{smaller:?}");
     ledger.write();
     let _again = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
