@@ -58,11 +58,17 @@ pub(super) async fn show(global: &Global) -> Outcome {
         Column("LABELS", "labels"),
     ];
     out::table(&columns, &Vec::from_iter(rows), "no host reports its capacity; earlier versions don't");
-    for (node, _) in hosts.filter(|(_, host)| host.reserved.memory_bytes > host.allocatable.memory_bytes) {
-        out::note(&format!(
-            "warning: the instances on {} may use more memory than it has: add a host, and run `atoll rebalance`",
-            out::harmless(&node.name)
-        ));
+    for (node, CapacityView { allocatable, reserved, .. }) in hosts {
+        let resources = [
+            ("memory", reserved.memory_bytes > allocatable.memory_bytes, "rebalance"),
+            ("disk", reserved.disk_bytes > allocatable.disk_bytes, "volumes move ID"),
+        ];
+        for (resource, _, command) in resources.iter().filter(|(_, is_overcommitted, _)| *is_overcommitted) {
+            out::note(&format!(
+                "warning: the instances on {} may use more {resource} than it has: add a host, and run `atoll {command}`",
+                out::harmless(&node.name)
+            ));
+        }
     }
     Ok(())
 }

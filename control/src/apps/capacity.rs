@@ -11,6 +11,7 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Revision, Service};
 use crate::state::world::{NodeSeen, World};
 use atoll_model::app::CompiledApp;
+use atoll_model::size::format_size;
 use atoll_model::{ClusterName, NodeName, OrgName, RegionName, Role, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -199,7 +200,28 @@ fn check(
             false => warnings.push(format!("`{}`: {message}", demand.cluster.service)),
         }
     }
+    let uses_disk = changes
+        .iter()
+        .map(|(_, demand)| demand)
+        .filter(|demand| demand.requirements.reservation.disk_bytes > 0);
+    warnings.extend(uses_disk.filter_map(|demand| disk_warning(world, &load, &demand.cluster)));
     if faults.is_empty() { Ok(warnings) } else { Err(DeployRejection::Invalid(faults)) }
+}
+
+/// Names a host of the service whose disk is overcommitted. That is no refusal: many hosts allocate nothing in advance.
+fn disk_warning(world: &World, load: &Load, cluster: &ClusterName) -> Option<String> {
+    load.hosts().find_map(|host| {
+        let total = world.nodes.get(host)?.facts.host_capacity?.disk_bytes;
+        let reserved = load.reserved(host).disk_bytes;
+        (reserved > total && load.services_on(host).any(|other| other == cluster)).then(|| {
+            let [reserved, total] = [reserved, total].map(format_size);
+            format!(
+                "`{}`: the instances on {host} would reserve {reserved} of disk, and it has {total}: lower a size, or ask \
+                 the operator for room",
+                cluster.service
+            )
+        })
+    })
 }
 
 /// Places a region's instances in `load`, and describes the first that does not fit. Hosts that are down are no

@@ -49,7 +49,7 @@ pub(crate) enum Rejection {
     Memory { free: u64, wanted: u64 },
     #[error("has {} CPUs, not {}", total / 1_000, *wanted as f64 / 1e3)]
     Cpu { total: u64, wanted: u64 },
-    #[error("has {} of disk for volumes, not {}", format_size(*total), format_size(*wanted))]
+    #[error("has {} of disk, not {}", format_size(*total), format_size(*wanted))]
     Disk { total: u64, wanted: u64 },
     #[error("has its limit of {0} instances")]
     Instances(u64),

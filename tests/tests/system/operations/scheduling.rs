@@ -32,6 +32,12 @@ fn growth_needs_room_and_quota() {
     }
     assert_refused(&platform.atoll().run(&["scale", "shop/web", "cdg=2"]), "instance 2 of 2");
     assert_refused(&run("plan", "blog", "resources = { cpu = 1000 }"), "CPUs, not 1000");
+    let disk = format!(
+        "resources.disk = \"{}MiB\"",
+        (capacity()["allocatable"]["disk_bytes"].as_u64().unwrap() >> 20) * 2 / 3
+    );
+    let plan = with_keys(&platform, "plan", ("blog", 2), &disk).expect_code(0);
+    assert!(format!("{plan:?}").contains("on cdg1-host would reserve"), "{plan:?}");
 
     let quota =
         |flag, value| drop(platform.operator().run(&["orgs", "quota", "globex", flag, value]).expect_code(0));
