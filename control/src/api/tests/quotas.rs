@@ -79,6 +79,12 @@ async fn a_full_quota_allows_only_a_backup_that_leaves_fewer() {
         set(&tenant, json!({ "backup_bytes": quota })).await;
         assert_eq!(store.read(|store| backups::check(store, &volumes, keep)).is_ok(), is_allowed);
     }
+    let only = Backups { kept: vec![Backup { bytes: 200, ..Backup::at(4) }], ..Backups::of(volumes.clone()) };
+    store.change(move |change| change.put(&only)).await.unwrap();
+    assert_eq!(
+        [1, 2].map(|keep| store.read(|store| backups::check(store, &volumes, keep)).is_ok()),
+        [true, false]
+    );
 }
 
 #[test]

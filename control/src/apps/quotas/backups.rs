@@ -16,11 +16,14 @@ pub(crate) fn used(store: &Change<'_>, org: &OrgName) -> u64 {
 }
 
 /// Checks a backup after which `keep` are left. Only a backup applies a lower `keep`, so that one is always allowed.
+/// So is one that replaces the only backup, since nothing else could make that smaller.
 pub(crate) fn check(store: &Change<'_>, set: &VolumeSet, keep: u32) -> Result<(), OverQuota> {
     let org = &set.cluster.org;
     let Some(most) = super::of(store.get(org.as_str())).backup_bytes else { return Ok(()) };
     let (used, own) = (used(store, org), store.get::<Backups>(&Backups::tail(&set.cluster, &set.id)));
-    if used < most || own.is_some_and(|own| own.kept.len() > keep as usize) {
+    if used < most
+        || own.is_some_and(|own| own.kept.len() > keep as usize || (keep, own.kept.len()) == (1, 1))
+    {
         return Ok(());
     }
     Err(OverQuota::Backups { org: org.to_string(), most, used })
