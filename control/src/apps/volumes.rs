@@ -3,7 +3,8 @@
 use super::volume_order::{self, VolumeOrder};
 use super::{effective_regions, records, volume_warnings};
 use crate::state::store::objects::{
-    Backup, Backups, Event, EventKind, EventLevel, LostVolumes, Node, Placement, Service, VolumeSet,
+    Backup, Backups, Event, EventKind, EventLevel, LostVolumes, Node, Placement, PlacementState, Revision,
+    Service, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::timeline;
@@ -41,6 +42,29 @@ pub(crate) fn assign(
     set.sizes.extend(spec.volumes.iter().map(|volume| (volume.name.clone(), volume.size_bytes)));
     change.put(&set)?;
     Ok(Some(set.id))
+}
+
+/// Raises the volume sizes of earlier revisions, once the volumes of `placement` are left to a single instance. Its
+/// data may then outgrow the earlier sizes, with which a rollback would not start.
+pub(crate) fn keep_growth(change: &mut Change<'_>, placement: &Placement) -> Result<(), StoreError> {
+    let Some(id) = &placement.volumes else { return Ok(()) };
+    let prefix = format!("{}/", placement.cluster);
+    let mut users = users(change.list(&prefix), id);
+    users.retain(|user| user.state == PlacementState::Run);
+    let [user] = &users[..] else { return Ok(()) };
+    let revisions = change.list::<Revision>(&prefix);
+    let Some(latest) = revisions.iter().find(|revision| revision.id == user.revision) else { return Ok(()) };
+    for earlier in revisions.iter().filter(|revision| revision.number < latest.number) {
+        let mut raised = earlier.clone();
+        for volume in raised.spec.volumes.iter_mut().filter(|volume| volume.size_bytes.is_some()) {
+            let same = latest.spec.volumes.iter().find(|other| other.name == volume.name);
+            volume.size_bytes = volume.size_bytes.max(same.and_then(|same| same.size_bytes));
+        }
+        if raised.spec != earlier.spec {
+            change.put(&raised)?;
+        }
+    }
+    Ok(())
 }
 
 /// Notes that an instance's volumes exist, and tells its host: a machine that replaces it must not create them again.

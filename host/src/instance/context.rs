@@ -160,13 +160,6 @@ impl EndedPrograms {
 }
 
 impl HostContext {
-    /// Whether an instance of an older revision runs with the same volumes. The ids of revisions begin with their time.
-    pub(super) fn replaces_older_revision(&self, instance: &InstanceRecord) -> bool {
-        let board = self.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut running = board.values().filter(|other| other.view.pid != 0).map(|other| &other.saved);
-        running.any(|other| other.volumes == instance.volumes && other.revision < instance.revision)
-    }
-
     /// The names of the services that have an instance or a job here.
     pub(crate) fn running_services(&self) -> std::collections::BTreeSet<String> {
         let board = self.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);

@@ -172,12 +172,9 @@ impl Instance {
                 }
             };
             let image_bytes = mounting.as_ref().and_then(MountProgress::image_bytes);
-            // Only a deploy may fail for a smaller `size`: a rollback has nothing to fall back on.
-            let size_limits = match context.replaces_older_revision(&record) {
-                true => volumes::size::below_image(size_limits, image_bytes),
-                false => volumes::size::unenforced(size_limits, image_bytes),
-            };
-            volumes::size::room(&size_limits).await.map_err(|full| full.to_string())?;
+            volumes::size::room(&volumes::size::unenforced(size_limits, image_bytes))
+                .await
+                .map_err(|full| full.to_string())?;
             let disk_warning = unpack_files(&context, &record, &say).await?;
             if let Some(resize) = resize.as_mut().filter(|_| is_usable) {
                 resize.begin(&say, cancellation).await?;

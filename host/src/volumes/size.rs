@@ -74,17 +74,7 @@ pub(crate) fn image_bytes(volumes: &[SizeLimit]) -> Option<u64> {
 }
 
 /// The limits that must be measured, given the size of their disk image. Several volumes share theirs.
-///
-/// An image that has not shrunk is the only limit: a rollback to a smaller `size` must not end the service.
-pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, current_bytes: Option<u64>) -> Vec<SizeLimit> {
-    if image_bytes(&limits).is_some_and(|wanted| Some(wanted) < current_bytes) {
-        limits.iter_mut().for_each(|limit| limit.size_bytes = current_bytes);
-    }
-    below_image(limits, current_bytes)
-}
-
-/// The limits that are lower than the size of their disk image.
-pub(crate) fn below_image(mut limits: Vec<SizeLimit>, image_bytes: Option<u64>) -> Vec<SizeLimit> {
+pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, image_bytes: Option<u64>) -> Vec<SizeLimit> {
     limits.retain(|limit| limit.bytes().is_some_and(|bytes| image_bytes.is_none_or(|image| bytes < image)));
     limits
 }

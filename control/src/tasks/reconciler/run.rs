@@ -627,6 +627,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
                 volumes,
             };
             records::place(change, &placement, &stored.spec)?;
+            apps::volumes::keep_growth(change, &placement)?;
             // Its predecessor may have been removed together with lost volumes.
             records::review_undone_rules(change, context, &placement.cluster)
         }
@@ -635,7 +636,8 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             let Some(placement) = change.get::<Placement>(&placement.tail()) else { return Ok(()) };
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "draining an instance");
             apps::volume_order::pin(change, &placement.cluster)?;
-            records::drain(change, placement, context.now_ms)
+            records::drain(change, placement.clone(), context.now_ms)?;
+            apps::volumes::keep_growth(change, &placement)
         }
         Action::Remove { placement, why } => {
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "removing an instance");

@@ -1,7 +1,7 @@
 //! A volume's `size` is a hard limit, and its data survives each way into and out of a disk image.
 
 use super::volume_moves::Ledger;
-use atoll_testkit::{require, wait_for, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::Signal;
 use std::fs;
@@ -80,7 +80,7 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
 
     assert!(ledger.deploy("cdg", "size = '2MiB'").expect_code(3).stderr.contains("is full"));
     let image = fs::File::open(plain.with_extension("img")).unwrap();
-    let _grows = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
+    let _grows = ledger.deploy("cdg", "size = '40MiB'\n[service.web.labels]\nversion = '2'").expect_code(0);
     let image = image.metadata().unwrap();
     assert!(image.nlink() == 1 || image.blocks() * 512 < 40 << 20, "an image that was copied has not grown");
     fill(&ledger, HOSTS[0], 40);
@@ -89,10 +89,8 @@ fn a_volume_keeps_its_data_and_its_hard_limit() {
     });
     ledger.write();
 
-    let smaller = ledger.run(&["rollback", "ledger"]).expect_code(0);
-    assert!(smaller.stderr.contains("earlier size of 40 MiB"), "{smaller:?}");
+    let _keeps_the_size = ledger.run(&["rollback", "ledger"]).expect_code(0);
     ledger.write();
-    let _again = ledger.deploy("cdg", "size = '40MiB'").expect_code(0);
 
     let former = ledger.id();
     back_up_and_restore(&ledger);
@@ -136,4 +134,20 @@ fn a_sqlite_database_that_takes_most_of_its_volume_gets_a_snapshot() {
     assert!(ledger.folder_on(HOSTS[0]).with_extension("img").exists() && has("app.db-shm"));
     back_up_and_restore(&ledger);
     assert!(has("app.db-wal") && !has("app.db-shm"), "only a snapshot leaves out the index of the log");
+}
+
+#[test]
+fn a_failed_deploy_leaves_its_volume_the_larger_size() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let deploy = |script: &str, size: &str| {
+        let manifest = format!(
+            "manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n[service.db]\nrun = ['sh', '-c', '{script}']\nfiles = []\n\
+             port = false\nvolume = [{{ name = 'data', size = '{size}' }}, {{ name = 'uploads', size = '9MiB' }}]"
+        );
+        platform.atoll().run_in(&platform.manifest("shop", &manifest), &["deploy"])
+    };
+    let _runs = deploy("exec sleep 600", "1MiB").expect_code(0);
+    let _runs_again = deploy("head -c 4M /dev/zero >$VOLUME_DATA/copy; exit 1", "8MiB").expect_code(3);
+    assert_eq!(platform.api("/v1/quotas")["used"]["volume_bytes"], 17 << 20);
 }
