@@ -67,6 +67,15 @@ impl VolumeGrowth {
         }
     }
 
+    /// Lets a set's growth count anew. A backup's command is stopped before it takes much, and must not cost the
+    /// program, except in the last eighth of the reserve.
+    pub(crate) fn excuse_dump(&mut self, set: &ObjectId, space: DiskSpace) {
+        if space.free_bytes >= space.reserve_bytes() / 8 {
+            self.recent.remove(set);
+            self.baseline.remove(set);
+        }
+    }
+
     /// The set whose program must stop, with its growth. `orgs` has the sizes of each organization's sets.
     ///
     /// It is one of the organization that has taken most of the reserve. If that has stopped growing, others are not
@@ -152,6 +161,19 @@ mod tests {
             evictions([(999, &[&[0]]), (750, &[&[250]]), (500, &[&[251]]), (450, &[&[300]])]),
             ["", "", "", "a0"]
         );
+    }
+
+    #[test]
+    fn a_dump_stops_its_program_only_in_the_last_room() {
+        let (mut growth, set) = (VolumeGrowth::default(), ObjectId::from_parts(1, 1));
+        let is_evicted = [300_u64, 200, 100].map(|free| {
+            let sizes = SetSizes::from([(set.clone(), (300 - free) << 20)]);
+            let space = DiskSpace { total_bytes: 10 << 30, free_bytes: free << 20 };
+            growth.excuse_dump(&set, space);
+            growth.observe(&sizes, space.pressure());
+            growth.evict(&[sizes], |_| true, space).is_some()
+        });
+        assert_eq!(is_evicted, [false, false, true]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::ephemeral::EphemeralStorage;
 use crate::state::InstanceRecord;
 use atoll_model::{InstanceId, ObjectId};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -29,6 +29,8 @@ struct MonitorState {
     eviction: Option<(InstanceId, String)>,
     /// The instances that don't start until the disk has room, each with the cause.
     holds: BTreeMap<InstanceId, String>,
+    /// The volumes in which a backup's command has run since the last measurement. A running one has a clone.
+    dumps: BTreeMap<ObjectId, Arc<()>>,
 }
 
 /// The space of one set of volumes.
@@ -56,6 +58,19 @@ impl DiskMonitor {
         let end = self.eviction_end.notified();
         self.state().eviction = Some((instance.clone(), cause));
         end
+    }
+
+    /// Notes that a backup's command writes to the volumes, until the result is dropped.
+    pub(crate) fn begin_dump(&self, set: &ObjectId) -> Arc<()> {
+        Arc::clone(self.state().dumps.entry(set.clone()).or_default())
+    }
+
+    /// The volumes in which such a command runs, or has run since the last call.
+    pub(crate) fn take_dumps(&self) -> Vec<ObjectId> {
+        let dumps = &mut self.state().dumps;
+        let sets = dumps.keys().cloned().collect();
+        dumps.retain(|_, guard| Arc::strong_count(guard) > 1);
+        sets
     }
 
     pub(crate) fn hold(&self, instance: &InstanceId, cause: String) {

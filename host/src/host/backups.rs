@@ -32,9 +32,12 @@ impl HostView {
         let instance = self.dumping_instance(&question).await?;
         let is_skipped = instance.is_none() && !question.before.is_empty();
         let dump_folder = match instance {
-            Some(instance) => hook::run(&self.streams, (&self.volumes, &set), instance, &question.before)
-                .await
-                .map_err(|error| format!("the command `before`: {error}"))?,
+            Some(instance) => {
+                let _is_no_growth = self.disk.begin_dump(&set);
+                let result =
+                    hook::run(&self.streams, (&self.volumes, &set), instance, &question.before).await;
+                result.map_err(|error| format!("the command `before`: {error}"))?
+            }
             None => None,
         };
         dump_folder.iter().try_for_each(|dump| dump.check_included(&folder, &question.exclude))?;

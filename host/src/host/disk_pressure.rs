@@ -80,11 +80,13 @@ async fn check(
         }
         return true;
     }
+    let dumps = context.storage.disk.take_dumps();
     let Some(volumes) = blocking(context, measure_volumes).await.flatten() else { return false };
     context.storage.disk.publish(&writers, &volumes);
     let space = disk_space(context).await;
     let folders = volumes.iter().filter(|volume| volume.is_on_data_disk && volume.image_bytes.is_none());
     let sizes = BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));
+    dumps.iter().for_each(|set| growth.excuse_dump(set, space));
     growth.observe(&sizes, space.pressure());
     let owners = BTreeMap::from_iter(
         writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))),
