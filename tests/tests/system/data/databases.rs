@@ -180,6 +180,7 @@ fn mysql_is_restored_from_a_clone() {
     platform.deploy(&folder);
 
     let _done = mysql.connect(&atoll, MYSQL_EDGE_CASES).expect_code(0);
+    let _done = mysql.connect(&atoll, "set persist time_zone = '+02:00';").expect_code(0);
     // The second round clones a server that has started from a clone.
     for _ in 0..2 {
         let _done = atoll.run(&["backups", "create", "shop/mysql"]).expect_code(0);
@@ -188,6 +189,7 @@ fn mysql_is_restored_from_a_clone() {
         let _done = atoll.run(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
         check_mysql_edge_cases(&atoll);
     }
+    assert_eq!(mysql.connect(&atoll, "select @@time_zone;").stdout, "+02:00\n");
 }
 
 fn check_mysql_edge_cases(atoll: &Atoll) {
