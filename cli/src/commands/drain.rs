@@ -212,12 +212,14 @@ fn consequences(node: &DrainedNode) -> Vec<String> {
     for stays in stay().filter(|stays| stays.volumes.is_some()) {
         let (cluster, volumes) = (out::cell(&stays.cluster), out::cell(&stays.volumes));
         lines.push(format!(
-            "WARNING: an instance of {cluster} stays with its volumes {volumes}; their data is out of reach while this \
+            "WARNING: {cluster} stays with its volumes {volumes}; their data is out of reach while this \
              machine is stopped, unless you add --move-volumes"
         ));
     }
-    let mut alone: Vec<&str> =
-        stay().filter(|stays| !stays.elsewhere).map(|stays| stays.cluster.as_str()).collect();
+    let mut alone: Vec<&str> = stay()
+        .filter(|stays| !stays.elsewhere && (stays.volumes.is_none() || !stays.instance.is_empty()))
+        .map(|stays| stays.cluster.as_str())
+        .collect();
     alone.dedup();
     if !alone.is_empty() {
         lines.push(format!(

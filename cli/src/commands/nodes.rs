@@ -7,6 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::nodes::NodeView;
 use atoll_api_types::states::NodeState;
+use atoll_api_types::volumes::VolumesView;
 use http::Method;
 use serde_json::{Value, json};
 use std::io::{BufRead, IsTerminal};
@@ -28,6 +29,12 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
             || Failure::failed(format!("there is no node `{shown}`")).fix("`atoll nodes` lists them"),
         )?;
     if !yes {
+        let volumes = api.list_as::<VolumesView>("/v1/volumes?all_orgs=true").await?;
+        for VolumesView { id, org, app, service, .. } in volumes.iter().filter(|set| set.host == name) {
+            out::note(&out::harmless(&format!(
+                "warning: the volumes {id} of {org}/{app}/{service} would leave the platform with {name}"
+            )));
+        }
         confirm(&shown, &node)?;
     }
     let answer = api.change(Method::DELETE, &format!("/v1/nodes/{}", encode(name)), None).await?;

@@ -228,6 +228,7 @@ pub struct DrainedNode {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Staying)]
 pub struct RemainingInstance {
+    /// Empty for volumes that have no instance.
     pub instance: String,
     /// `org/app/service`.
     pub cluster: String,

@@ -3183,6 +3183,7 @@ export type Staying = {
   cluster: string;
   /** Whether its service has healthy instances on hosts that are not drained. */
   elsewhere: boolean;
+  /** Empty for volumes that have no instance. */
   instance: string;
   /** The id of its volumes, which are on this host; null if it has none. */
   volumes?: string | null;

@@ -124,6 +124,18 @@ impl DrainSnapshot {
             volumes: placement.volumes.as_ref().map(ToString::to_string),
             elsewhere: self.elsewhere.contains(&placement.cluster.to_string()),
         };
+        // Such as those of a suspended organization, or of a service that was scaled down.
+        let free = self.volumes.iter().filter(|set| {
+            set.host == node.name
+                && set.is_usable()
+                && stay.iter().all(|one| one.volumes.as_ref() != Some(&set.id))
+        });
+        let free = free.map(|set| RemainingInstance {
+            instance: String::new(),
+            cluster: set.cluster.to_string(),
+            volumes: Some(set.id.to_string()),
+            elsewhere: self.elsewhere.contains(&set.cluster.to_string()),
+        });
         let leaves =
             |set: &&VolumeSet| set.latest_move.as_ref().is_some_and(|now| now.from.host == node.name);
         let volume_moves: Vec<_> = self.volumes.iter().filter(leaves).filter_map(move_view).collect();
@@ -145,7 +157,7 @@ impl DrainSnapshot {
             alive,
             heard,
             moving: move_.len(),
-            stay: stay.into_iter().map(staying).collect(),
+            stay: stay.iter().copied().map(staying).chain(free).collect(),
             safe: (heard || !alive) && move_.is_empty() && volume_moves.iter().all(|now| now.is_over()),
             volume_moves,
         }

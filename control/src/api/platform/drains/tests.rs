@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use crate::state::store::objects::{Node, Placement, PlacementState};
+use crate::state::store::objects::{Node, Placement, PlacementState, VolumeSet};
 use crate::state::world::World;
 use crate::testing::{Platform, healthy, node, shop};
 use atoll_model::{InstanceId, Kind, ObjectId, OrgName, RevisionId, Role, Roles};
@@ -129,6 +129,16 @@ async fn an_instance_with_volumes_stays_although_there_is_another_host() {
         restart: None,
         volumes: Some(set.clone()),
     };
+    let free = ObjectId::from_parts(2, 1);
+    for id in [&set, &free] {
+        let set = VolumeSet::existing(
+            id.clone(),
+            (&placement.cluster, &placement.region, &placement.host),
+            Vec::new(),
+            1,
+        );
+        platform.store.change(move |change| change.put(&set)).await.unwrap();
+    }
     platform.store.change(move |change| change.put(&placement)).await.unwrap();
     call(&platform, Method::PUT, "/v1/nodes/fra1-host/drain").await;
     let (_, drains) = platform.get("/v1/drains").await;
@@ -138,4 +148,5 @@ async fn an_instance_with_volumes_stays_although_there_is_another_host() {
         (&node["stay"][0]["cluster"], &node["stay"][0]["volumes"]),
         (&json!("acme/shop/db"), &json!(set))
     );
+    assert_eq!((&node["stay"][1]["volumes"], &node["stay"][2]), (&json!(free), &Value::Null));
 }
