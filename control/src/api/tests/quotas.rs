@@ -2,9 +2,9 @@
 
 use super::tenant::Tenant;
 use crate::apps::quotas::{backups, volumes};
-use crate::state::store::objects::{Backup, Backups, OrgQuotas, VolumeSet};
+use crate::state::store::objects::{Backup, Backups, Node, OrgQuotas, VolumeSet};
 use crate::testing::shop;
-use atoll_model::ObjectId;
+use atoll_model::{ObjectId, OrgName, Roles};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -50,6 +50,18 @@ async fn volumes_count_until_they_are_removed() {
         store.change(move |change| change.put(&copy)).await.unwrap();
         assert_eq!(store.read(|store| volumes::check_restore(store, &original.cluster)).is_ok(), is_allowed);
     }
+    let host = Node {
+        org: OrgName::default_org(),
+        name: original.host,
+        site: "fra1".parse().unwrap(),
+        region: original.region,
+        roles: Roles::NONE,
+        epoch: 1,
+        joined_ms: 1,
+        removed: true,
+    };
+    store.change(move |change| change.put(&host)).await.unwrap();
+    assert_eq!(used(&tenant).await["volume_bytes"], 64 * MIB, "the copies have left with their host");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use super::{OverQuota, most_instances};
 use crate::apps::over_quota::mebibytes;
 use crate::apps::{records, volume_order};
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, Revision, Service, VolumeSet};
+use crate::state::store::objects::{Backups, Node, Revision, Service, VolumeSet};
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, OrgName, ServiceName, ServiceSpec, VolumeName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,8 @@ pub(super) fn check_deploy(
 /// full quota never keeps its data from coming back.
 pub(crate) fn check_restore(store: &Change<'_>, cluster: &ClusterName) -> Result<(), OverQuota> {
     let Some(most) = super::of(store.get(cluster.org.as_str())).volume_bytes else { return Ok(()) };
-    let sets = store.list::<VolumeSet>(&format!("{cluster}/"));
+    let mut sets = store.list::<VolumeSet>(&format!("{cluster}/"));
+    sets.retain(|set| !is_gone(store, set));
     let copies = sets.iter().filter(|set| (set.replaced && !set.removing) || set.is_being_restored()).count();
     let wanted = used(store, &cluster.org);
     if wanted > most && copies > sets.iter().filter(|set| set.is_usable()).count().max(1) {
@@ -110,6 +111,7 @@ fn used_by(store: &Change<'_>, cluster: &ClusterName, spec: &ServiceSpec) -> u64
     sets.retain(|set| {
         !set.removing && set.restoring.iter().all(|restore| restore.source.is_none() && !restore.has_failed())
     });
+    sets.retain(|set| !is_gone(store, set));
     let detached = sets.into_iter().map(|mut set| {
         if attached.contains(&set.id) {
             set.sizes.retain(|name, _| !sizes.contains_key(name));
@@ -119,6 +121,12 @@ fn used_by(store: &Change<'_>, cluster: &ClusterName, spec: &ServiceSpec) -> u64
         total(&set.sizes)
     });
     detached.fold(total(&sizes).saturating_mul(instances), u64::saturating_add)
+}
+
+/// Whether replaced volumes have left the platform with their host, as the originals have after a recovery.
+fn is_gone(store: &Change<'_>, set: &VolumeSet) -> bool {
+    let host = || store.get::<Node>(&format!("{}/{}", OrgName::default_org(), set.host));
+    set.replaced && host().is_some_and(|node| node.removed)
 }
 
 fn sizes_of(spec: &ServiceSpec) -> VolumeSizes {
