@@ -5,7 +5,10 @@ use crate::api::Api;
 use crate::args::Global;
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format};
+use atoll_api_types::states::VolumeState;
+use atoll_api_types::volumes::VolumesView;
 use atoll_model::OrgName;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -17,6 +20,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) async fn suspend(name: &OrgName, no_wait: bool, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let org = api.change(Method::PUT, &path(name), None).await?;
+    note_backups(&api, name).await;
     if no_wait {
         report(
             &org,
@@ -61,6 +65,24 @@ async fn wait(api: &Api, name: &OrgName, mut org: Value) -> Outcome<Value> {
     match org["state"] == "suspended" {
         true => Ok(org),
         false => Err(Failure::failed(format!("{name} was resumed or removed meanwhile"))),
+    }
+}
+
+/// Warns of writes that have no backup. A suspension may be urgent, so it does not wait for one.
+async fn note_backups(api: &Api, name: &OrgName) {
+    let mut volumes = api.list_as::<VolumesView>("/v1/volumes?all_orgs=true").await.unwrap_or_default();
+    volumes
+        .retain(|set| set.org == name.as_str() && matches!(set.state, VolumeState::Used | VolumeState::Free));
+    for VolumesView { app, service, host, backup_ms, .. } in &volumes {
+        let since =
+            backup_ms.map(|at_ms| format!(" of the last {}", out::age(unix_ms(), at_ms))).unwrap_or_default();
+        out::note(&out::harmless(&format!("warning: {app}/{service} has its writes{since} only on {host}")));
+    }
+    if !volumes.is_empty() {
+        out::note(&format!(
+            "warning: a database of `atoll add` gets no backup until it runs again. Before a long suspension, run \
+             `atoll orgs resume {name}` and `atoll platform backup`"
+        ));
     }
 }
 

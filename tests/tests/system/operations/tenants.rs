@@ -65,6 +65,7 @@ fn a_suspension_stops_everything_and_keeps_the_data() {
     expect(&operator, "orgs suspend globex", 0, "globex is suspended");
     assert!(!fs::exists(format!("/proc/{pid}")).unwrap());
     assert_eq!(statuses(), [404; 2]);
+    expect(&operator, "orgs suspend globex", 0, "shop/web has its writes only on");
     let volumes = tenant.run(&["volumes", "-o", "json"]).json();
     expect(
         &platform.admin(),
