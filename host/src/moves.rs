@@ -29,7 +29,7 @@ pub(crate) struct VolumeStreams {
 struct Turn {
     lock: Arc<Lock<()>>,
     /// Ends the newest stream.
-    stop: CancellationToken,
+    stop: Option<CancellationToken>,
 }
 
 impl VolumeStreams {
@@ -42,12 +42,17 @@ impl VolumeStreams {
         self.with_turn(set, |turn| Arc::clone(&turn.lock)).lock_owned().await
     }
 
+    /// Whether control has a stream open for a move of the set.
+    pub(crate) fn has_stream(&self, set: &ObjectId) -> bool {
+        self.with_turn(set, |turn| turn.stop.as_ref().is_some_and(|stop| !stop.is_cancelled()))
+    }
+
     /// Carries out control's commands until the stream ends. An earlier stream about the same set ends first, so that
     /// none of its commands takes effect after one of these.
     pub(crate) async fn serve(self, set: ObjectId, (sender, receiver): (LinkSender, LinkReceiver)) {
         let (stop, sender) = (CancellationToken::new(), Arc::new(sender));
         let lock = self.with_turn(&set, |turn| {
-            std::mem::replace(&mut turn.stop, stop.clone()).cancel();
+            turn.stop.replace(stop.clone()).iter().for_each(CancellationToken::cancel);
             Arc::clone(&turn.lock)
         });
         receiver.widen().await;

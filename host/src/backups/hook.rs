@@ -101,9 +101,9 @@ pub(crate) async fn run(
             size::room(&limits).await.map(|_| dump).map_err(|full| format!("with its output, {full}"))
         }
         // A container engine reports SIGKILL as a shell does.
-        (ExitInfo { status: 137, .. } | ExitInfo { signal: 9, .. }, _) => {
-            Err(format!("`{name}` was killed, as when its instance stops, or for lack of memory: see `atoll logs`"))
-        }
+        (ExitInfo { status: 137, .. } | ExitInfo { signal: 9, .. }, _) => Err(format!(
+            "`{name}` was killed, as when its instance stops, or for lack of memory: see `atoll logs`"
+        )),
         (ExitInfo { status, signal: 0 }, errors) => {
             Err(CheckError::failed(&name, &format!("exit status: {status}"), &errors).to_string())
         }

@@ -4,8 +4,9 @@ use super::{HostContext, Instance};
 use crate::volumes::images::ImageCopy;
 use crate::volumes::{VolumeLock, size};
 use atoll_bundle_replica::ProgressReporter;
-use atoll_model::ObjectId;
 use atoll_model::size::format_size;
+use atoll_model::{ObjectId, VolumeName};
+use atoll_process::files::blocking;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct VolumeResize {
     context: Arc<HostContext>,
     set: ObjectId,
+    names: Vec<VolumeName>,
     size_bytes: Option<u64>,
     /// A copy must not delay a program that comes back after a reboot.
     is_first_start: bool,
@@ -35,6 +37,7 @@ impl Instance {
         Some(VolumeResize {
             context: Arc::clone(&self.context),
             set: self.saved.volumes.clone().filter(|_| self.inputs.volumes.is_none())?,
+            names: self.saved.spec.volumes.iter().map(|volume| volume.name.clone()).collect(),
             size_bytes: size::image_bytes(&self.volume_limits()),
             is_first_start: self.saved.started_ms == 0
                 && self.saved.last_exit.as_ref().is_none_or(|exit| !exit.start_error.is_empty()),
@@ -53,18 +56,12 @@ impl VolumeResize {
         stop: CancellationToken,
     ) -> Result<(), String> {
         let (volumes, current) = (Arc::clone(&self.context.storage.volumes), self.current_bytes());
+        let undeclared = || blocking(|| volumes.undeclared_bytes(&self.set, &self.names));
+        self.size_bytes = self.size_bytes.map(|bytes| bytes.saturating_add(undeclared()));
         let Some(wanted) = self.size_bytes.filter(|_| self.is_first_start && self.differs()) else {
             return Ok(());
         };
-        let turn = self.context.storage.volume_streams.exclude_moves(&self.set);
-        let turn = with_progress(say, "waiting for a backup or a move of its volumes", turn).await;
-        let resize = spawn_blocking({
-            let (volumes, set) = (Arc::clone(&volumes), self.set.clone());
-            move || Ok(volumes.resize(&set, wanted, stop)?.zip(Some(turn)))
-        });
-        let result: io::Result<_> = with_progress(say, "copying its volumes to their new size", resize)
-            .await
-            .map_err(|cause| cause.to_string())?;
+        let result = self.resize(wanted, say, stop).await;
         match (result, volumes.try_hold(&self.set)) {
             (Err(cause), None) if current.is_some_and(|current| current < wanted) => {
                 return Err(format!("its volumes can't grow to {}: {cause}", format_size(wanted)));
@@ -76,6 +73,26 @@ impl VolumeResize {
             }
         }
         Ok(())
+    }
+
+    async fn resize(
+        &mut self,
+        size_bytes: u64,
+        say: &ProgressReporter,
+        stop: CancellationToken,
+    ) -> io::Result<Option<(ImageCopy, OwnedMutexGuard<()>)>> {
+        let (storage, set) = (&self.context.storage, self.set.clone());
+        // A move waits for the end of this start.
+        if storage.volume_streams.has_stream(&set) {
+            return Err(io::Error::other(
+                "they are being moved; deploy again once `atoll volumes` shows the end of that",
+            ));
+        }
+        let turn = storage.volume_streams.exclude_moves(&set);
+        let turn = with_progress(say, "waiting for a backup of its volumes", turn).await;
+        let volumes = Arc::clone(&storage.volumes);
+        let resize = spawn_blocking(move || Ok(volumes.resize(&set, size_bytes, stop)?.zip(Some(turn))));
+        with_progress(say, "copying its volumes to their new size", resize).await?
     }
 
     /// Switches to the new image, if there is one. The thread owns the lock meanwhile, since this may be cancelled.

@@ -73,9 +73,13 @@ pub(crate) fn image_bytes(volumes: &[SizeLimit]) -> Option<u64> {
     sum.filter(|bytes| *bytes > 0)
 }
 
-/// The limits that must be measured, given the size of their disk image. Several volumes share theirs.
-pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, image_bytes: Option<u64>) -> Vec<SizeLimit> {
-    limits.retain(|limit| limit.bytes().is_some_and(|bytes| image_bytes.is_none_or(|image| bytes < image)));
+/// The limits that must be measured, given the size of their disk image. Several volumes share theirs, so only the sum
+/// of their sizes counts: a measured limit would kill the program where it expects `ENOSPC`.
+pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, current_bytes: Option<u64>) -> Vec<SizeLimit> {
+    if current_bytes.is_some() && current_bytes <= image_bytes(&limits) {
+        limits.iter_mut().for_each(|limit| limit.size_bytes = current_bytes);
+    }
+    limits.retain(|limit| limit.bytes().is_some_and(|bytes| current_bytes.is_none_or(|image| bytes < image)));
     limits
 }
 
@@ -181,6 +185,11 @@ mod tests {
                 includes_dump: false,
             }]
         };
+        let two = [limit(Some(1), None), limit(Some(2), None)].concat();
+        assert_eq!(
+            [None, Some(2), Some(3), Some(4)].map(|image| unenforced(two.clone(), image).len()),
+            [2, 0, 0, 2]
+        );
         let [of_image] = limit(Some(1 << 20), None).map(|limit| SizeLimit { has_slack: true, ..limit });
         assert_eq!(of_image.room().unwrap(), 128 << 10);
         assert_eq!(room(&limit(Some(3 << 20), Some(4 << 20))).await.unwrap(), 1 << 20);

@@ -151,3 +151,20 @@ fn a_failed_deploy_leaves_its_volume_the_larger_size() {
     let _runs_again = deploy("head -c 4M /dev/zero >$VOLUME_DATA/copy; exit 1", "8MiB").expect_code(3);
     assert_eq!(platform.api("/v1/quotas")["used"]["volume_bytes"], 17 << 20);
 }
+
+#[test]
+fn volumes_share_their_image_and_one_that_is_left_behind_takes_no_room() {
+    require!("basics", "root", "loop", "ext4");
+    let mut ledger = Ledger::start(&["cdg"], "size = '20MiB'");
+    let _guard = UnmountGuard(ledger.platform.data());
+    ledger.platform.set(HOSTS[0], "host", "hard_disk_limits", "true");
+    ledger.platform.restart(HOSTS[0], Signal::TERM);
+    wait_for("the app serves", TIMEOUT, || ledger.try_write());
+    let two = "size = '20MiB'\n[[service.web.volume]]\nname = 'uploads'\nsize = '4MiB'";
+    let _adds_it = ledger.deploy("cdg", two).expect_code(0);
+    fs::write(ledger.folder_on(HOSTS[0]).join("uploads/file"), vec![1; 10 << 20]).unwrap();
+    let _is_not_full = ledger.run(&["restart", "ledger"]).expect_code(0);
+    let _removes_it = ledger.run(&["rollback", "ledger", "--leave-data"]).expect_code(0);
+    fs::write(ledger.folder_on(HOSTS[0]).join("data/log"), vec![1; 11 << 20]).unwrap();
+    ledger.write();
+}
