@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -91,6 +92,8 @@ pub(crate) struct SandboxSpec {
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
     pub is_udp: bool,
+    /// Its address, if it has a network identity.
+    pub address: Option<Ipv4Addr>,
     pub stop_signal: i32,
 }
 
@@ -153,6 +156,8 @@ pub(crate) struct Sandboxes {
     pub(crate) cgroups: Cgroups,
     mode: SandboxMode,
     vm: Option<VmConfig>,
+    /// Whether programs run in microVMs that can't get a tap device.
+    pub(crate) lacks_taps: bool,
 }
 
 impl Sandboxes {
@@ -210,6 +215,7 @@ impl Sandboxes {
             is_on,
             cgroups: Cgroups::find(config.slice.as_ref()),
             mode: config.sandbox,
+            lacks_taps: config.sandbox == SandboxMode::Vm && !vm::tap::is_available(),
             vm: config.vm.clone().filter(|_| config.sandbox == SandboxMode::Vm),
         })
     }
@@ -260,7 +266,7 @@ impl Sandboxes {
         let machine = self.vm.as_ref().map(|vm| machine(vm, occupant, self.launcher.clone()));
         let agent_file = folder.join(AGENT_FILE);
         match machine {
-            Some(_) => AgentEndpoint::create(&agent_file).map_err(failed)?,
+            Some(_) => AgentEndpoint::create(&agent_file, occupant.address.is_some()).map_err(failed)?,
             None => drop(std::fs::remove_file(&agent_file)),
         }
         let resources = match &machine {
@@ -408,6 +414,7 @@ fn machine(vm: &VmConfig, occupant: &SandboxSpec, agent_program: PathBuf) -> Mac
         port: occupant.port,
         calls: occupant.calls.clone(),
         is_udp: occupant.is_udp,
+        address: occupant.address,
         stop_signal: occupant.stop_signal,
         volumes: occupant.volumes.clone(),
         agent_program,
@@ -503,6 +510,7 @@ mod tests {
                 port: 0,
                 calls: Vec::new(),
                 is_udp: false,
+                address: None,
                 stop_signal: 15,
             };
             occupant.named().iter().map(|path| path.display().to_string()).collect::<Vec<_>>()

@@ -207,7 +207,7 @@ impl ContainerShim<'_> {
 
 /// Why a program was killed. `likely` comes before what is not certain.
 pub(crate) fn over_memory(likely: &str, limit: u64) -> String {
-    format!("{likely}it needed more than its limit of {}", format_size(limit))
+    format!("{likely}it needed more than its limit of {} of memory", format_size(limit))
 }
 
 async fn copy(mut output: Body, tail: &RefCell<Vec<u8>>) {

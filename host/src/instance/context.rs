@@ -42,7 +42,7 @@ pub(crate) struct HostContext {
 
 impl HostContext {
     pub(crate) fn network_identity(&self, instance: &InstanceRecord) -> Option<NetworkIdentity> {
-        NetworkIdentity::of(instance, &self.location.region, self.runtime.sandboxes.uses_vms())
+        NetworkIdentity::of(instance, &self.location.region, self.runtime.sandboxes.lacks_taps)
     }
 
     pub(crate) fn folder_of(&self, instance: &InstanceId) -> PathBuf {

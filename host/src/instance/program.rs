@@ -132,8 +132,15 @@ impl Instance {
                 }
             };
         }
-        if !self.saved.spec.ports.is_empty() && self.context.runtime.sandboxes.uses_vms() {
-            return Err("a microVM has one port: remove `ports`, or run it in a container".to_owned());
+        let identity = self.context.network_identity(&self.saved);
+        if !self.saved.spec.ports.is_empty()
+            && self.context.runtime.sandboxes.uses_vms()
+            && identity.is_none()
+        {
+            return Err(
+                "a microVM without a network identity has one port: run `atoll convert`, or remove `ports`"
+                    .to_owned(),
+            );
         }
         let environment = self.environment();
         let (spec, folder, output) =
@@ -146,7 +153,7 @@ impl Instance {
             .janitor
             .relay_program()
             .filter(|_| !self.context.runtime.sandboxes.uses_vms());
-        let (network, identity) = (self.network_launcher(), self.context.network_identity(&self.saved));
+        let network = self.network_launcher();
         let (own_folder, app) = (self.folder.clone(), self.saved.cluster.app.clone());
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
@@ -228,6 +235,7 @@ impl Instance {
             port: if self.has_port() { saved.port } else { 0 },
             calls: self.listener_ports().collect(),
             is_udp: saved.spec.protocol == Protocol::Udp,
+            address: self.context.network_identity(saved).map(|identity| identity.address),
             stop_signal: self.program_stop_signal().as_raw(),
         }
     }
@@ -368,7 +376,7 @@ impl Instance {
         if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
             tail.push_str(&format!("\natoll: {full}\n"));
         }
-        if oom_kill == HOST_OUT_OF_MEMORY && !self.has_container() {
+        if !oom_kill.is_empty() && !self.has_container() {
             self.append_output(format!("atoll: a process was killed: {oom_kill}\n")).await;
         }
         if let Some(cause) = eviction {

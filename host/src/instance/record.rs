@@ -65,7 +65,7 @@ impl Instance {
         let has_identity = self.context.network_identity(&self.saved).is_some();
         if self.saved.spec.network_identity && !has_identity {
             let cause = if self.saved.is_isolated {
-                "it runs in a microVM"
+                "its host can't give a microVM a tap device, which needs iproute2 and the current `vm.conf`"
             } else {
                 "its host has no private networks"
             };

@@ -30,7 +30,7 @@ pub fn enter(described: &str, command: &[OsString]) -> Result<u8, String> {
     let (program, arguments) = command.split_first().ok_or("which command?")?;
     let agent = sandbox.agent_file.as_deref().map(AgentEndpoint::read).transpose();
     let agent = agent.map_err(|cause| format!("cannot find its virtual machine: {cause}"))?;
-    lock_in(&sandbox).map_err(|why| format!("cannot enter the sandbox: {why}"))?;
+    lock_in(&sandbox, machine.as_ref()).map_err(|why| format!("cannot enter the sandbox: {why}"))?;
     if let (Some(agent), None) = (&agent, &machine) {
         return vm::exec::run(agent, command).map_err(|cause| format!("its virtual machine: {cause}"));
     }
@@ -53,7 +53,7 @@ fn find_program(name: &OsStr) -> Result<PathBuf, String> {
     find(&name.to_string_lossy(), &folder, path).map_err(|error| error.to_string())
 }
 
-fn lock_in(sandbox: &Sandbox) -> Result<(), String> {
+fn lock_in(sandbox: &Sandbox, machine: Option<&Machine>) -> Result<(), String> {
     let at = |what: &'static str| move |cause: io::Error| format!("{what}: {cause}");
     for group in &sandbox.cgroups {
         fs::write(group.join("cgroup.procs"), "0").map_err(at("its limits"))?;
@@ -66,6 +66,11 @@ fn lock_in(sandbox: &Sandbox) -> Result<(), String> {
     set_thread_groups(&groups).map_err(io::Error::from).map_err(at("its groups"))?;
     see_few_files(sandbox).map_err(at("its files"))?;
     let user = sandbox.user;
+    if let Some(address) = machine.and_then(|machine| machine.address) {
+        vm::tap::create(address, user)
+            .and_then(|()| vm::tap::provide_device_file(user))
+            .map_err(at("its tap device"))?;
+    }
     ownership::give_output(user);
     let group = Gid::from_raw(user);
     set_thread_res_gid(group, group, group).map_err(io::Error::from).map_err(at("its group"))?;

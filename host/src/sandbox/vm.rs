@@ -1,10 +1,11 @@
 //! Runs a program in a virtual machine of its own, inside its sandbox: QEMU's `microvm`, which has few devices and starts fast.
 //!
-//! The machine sees the files that the sandbox shows, and its port is forwarded. `infra/vm` makes its kernel and its first
-//! process.
+//! The machine sees the files that the sandbox shows. With a network identity it has a [tap] device; otherwise QEMU
+//! forwards its port. `infra/vm` makes its kernel and its first process.
 
 pub(super) mod exec;
 mod initrd;
+pub(super) mod tap;
 pub(crate) mod transport;
 
 use crate::ports::AGENT_PORT;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -52,6 +54,8 @@ pub(crate) struct Machine {
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
     pub is_udp: bool,
+    /// The instance's address, if it has a network identity.
+    pub address: Option<Ipv4Addr>,
     pub stop_signal: i32,
     pub volumes: Vec<PathBuf>,
     /// This program, which runs the [agent](crate::vm_agent).
@@ -113,7 +117,8 @@ fn prepare(
     command: &[OsString],
     here: &Path,
 ) -> io::Result<()> {
-    let inside = |text: &OsString| from_inside(&text.to_string_lossy(), &machine.calls);
+    let translated_calls = if machine.address.is_some() { &[][..] } else { &machine.calls };
+    let inside = |text: &OsString| from_inside(&text.to_string_lossy(), translated_calls);
     let limit = machine.processes.map(|most| format!("--nproc={}", most.saturating_add(AGENT_THREADS)));
     let limit = limit.into_iter().flat_map(|limit| ["/usr/bin/prlimit".to_owned(), limit]);
     let environment = atoll_process::deferred_env::next_environment();
@@ -126,7 +131,7 @@ fn prepare(
             .collect(),
         folder: std::env::current_dir()?,
         stop_signal: machine.stop_signal,
-        calls: machine.calls.clone(),
+        calls: translated_calls.to_vec(),
     };
     // The first process is outside of the guest's root, where a symbolic link would lead elsewhere.
     let volumes = machine.volumes.iter().map(|volume| Ok(format!("{}\n", volume.canonicalize()?.display())));
@@ -134,6 +139,9 @@ fn prepare(
         ("user", user.to_string()),
         // As `/proc/net/tcp` has it.
         ("port", format!("{:04X}", machine.port)),
+        ("protocol", if machine.is_udp { "udp" } else { "tcp" }.to_owned()),
+        ("network", machine.address.map(|ip| tap::guest_commands(ip, &machine.calls)).unwrap_or_default()),
+        ("hostname", fs::read_to_string("/proc/sys/kernel/hostname")?),
         ("volumes", volumes.collect::<io::Result<_>>()?),
         ("agent", machine.agent_program.display().to_string()),
         ("config", here.join("agent.json").display().to_string()),
@@ -155,7 +163,7 @@ async fn run_in(
     let mut qemu = qemu.spawn()?;
     let forwarded = forward(machine, here);
     tokio::pin!(forwarded);
-    let mut is_forwarded = machine.port == 0 || machine.is_udp;
+    let mut is_forwarded = machine.port == 0 || machine.is_udp != machine.address.is_some();
     loop {
         tokio::select! {
             ended = qemu.wait() => return ended,
@@ -174,6 +182,11 @@ async fn forward(machine: &Machine, here: &Path) -> io::Result<()> {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     let port = machine.port;
+    if machine.is_udp {
+        // The sidecar learns from the namespace's sockets that a program has bound only 127.0.0.1.
+        let _placeholder = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+        return std::future::pending().await;
+    }
     let rule = format!("hostfwd_add net tcp:{LOOPBACK}:{port}-{LOOPBACK}:{port}");
     let monitor = UnixStream::connect(here.join(MONITOR)).await?;
     let (answers, mut questions) = monitor.into_split();
@@ -208,10 +221,14 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
             format!("virtio-9p-device,fsdev={id},mount_tag={id}"),
         ]
     };
-    let mut network = format!("user,id=net,hostfwd=tcp:{}:{AGENT_PORT}-{LOOPBACK}:{AGENT_PORT}", agent.ip);
-    if machine.is_udp {
-        network.push_str(&format!(",hostfwd=udp:{LOOPBACK}:{0}-{LOOPBACK}:{0}", machine.port));
-    }
+    let user_network = format!("user,id=net,hostfwd=tcp:{}:{AGENT_PORT}-{LOOPBACK}:{AGENT_PORT}", agent.ip);
+    let network = match machine.address {
+        Some(_) => format!("tap,id=net,ifname={},script=no,downscript=no", tap::DEVICE),
+        None if machine.is_udp => {
+            format!("{user_network},hostfwd=udp:{LOOPBACK}:{0}-{LOOPBACK}:{0}", machine.port)
+        }
+        None => user_network,
+    };
     let own = [
         ("-M", kind),
         ("-cpu", "max".to_owned()),
@@ -224,7 +241,7 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
         ("-append", "console=ttyS0 quiet loglevel=3 no_timer_check panic=-1 reboot=t".to_owned()),
         ("-netdev", network),
         ("-qmp", format!("unix:{},server=on,wait=off", here.join(MONITOR).display())),
-        ("-device", "virtio-net-device,netdev=net".to_owned()),
+        ("-device", format!("virtio-net-device,netdev=net,mac={}", tap::MAC_ADDRESS)),
     ];
     let flags = ["-nodefaults", "-no-user-config", "-no-reboot"].map(str::to_owned);
     // Emulated, the machine measures its clock by its own timer only if both count instructions. Else it may never start.
@@ -274,11 +291,12 @@ mod tests {
             port: 80,
             calls: Vec::new(),
             is_udp: false,
+            address: None,
             stop_signal: 15,
             volumes: Vec::new(),
             agent_program: "/atoll".into(),
         };
-        let agent = AgentEndpoint { ip: std::net::Ipv4Addr::LOCALHOST, token: 1 };
+        let agent = AgentEndpoint { ip: Ipv4Addr::LOCALHOST, token: 1 };
         assert!(
             arguments(&machine, &agent, Path::new("/a,b")).iter().any(|word| word.contains("path=/a,,b,"))
         );

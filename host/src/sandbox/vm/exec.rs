@@ -19,6 +19,8 @@ use tokio::time::{sleep, timeout};
 
 /// How long a command waits for a machine that boots.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
+/// A guest that boots loses packets, and the kernel's own retries would come ever later.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Returns the command's exit status.
@@ -56,8 +58,8 @@ pub(crate) fn run(agent: &AgentEndpoint, command: &[OsString]) -> io::Result<u8>
 /// QEMU accepts connections before the guest does, so only the agent's first frame counts.
 async fn connect(agent: &AgentEndpoint) -> (LinkSender, LinkReceiver) {
     loop {
-        if let Ok((sender, mut receiver)) =
-            TcpStream::connect((agent.ip, AGENT_PORT)).await.map(transport::link)
+        if let Ok(Ok(connection)) = timeout(ATTEMPT_TIMEOUT, TcpStream::connect((agent.ip, AGENT_PORT))).await
+            && let (sender, mut receiver) = transport::link(connection)
             && receiver.next().await.is_some()
         {
             return (sender, receiver);

@@ -1,4 +1,4 @@
-//! The connection to the agent in a microVM: a link of stream frames over a port that QEMU forwards.
+//! The connection to the agent in a microVM: a link of stream frames over TCP.
 //!
 //! The agent sends an empty frame, and the client an [`ExecRequest`]. The frames of `atoll exec` follow.
 
@@ -28,8 +28,11 @@ pub(crate) struct AgentEndpoint {
 
 impl AgentEndpoint {
     /// Writes a new one to a file that only the host reads.
-    pub(crate) fn create(file: &Path) -> io::Result<()> {
-        let ip = Ipv4Addr::new(127, rand::random_range(128..255), rand::random(), rand::random());
+    pub(crate) fn create(file: &Path, has_tap: bool) -> io::Result<()> {
+        let ip = match has_tap {
+            true => Ipv4Addr::LOCALHOST,
+            false => Ipv4Addr::new(127, rand::random_range(128..255), rand::random(), rand::random()),
+        };
         write_atomic(file, &serde_json::to_vec(&Self { ip, token: rand::random() })?, 0o600)
     }
 
