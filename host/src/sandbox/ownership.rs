@@ -49,7 +49,9 @@ fn give_below(folder: &Path, user: u32) -> io::Result<()> {
 
 /// Lets a user read the files in a folder, which stays root's: they can't exchange a file for something else there.
 pub(super) fn let_read(folder: &Path, user: u32) -> io::Result<()> {
-    fs::set_permissions(folder, Permissions::from_mode(0o711))?;
+    // QEMU opens each folder of a path for reading.
+    lchown(folder, None, Some(user))?;
+    fs::set_permissions(folder, Permissions::from_mode(0o750))?;
     fs::read_dir(folder)?.try_for_each(|entry| lchown(entry?.path(), Some(user), Some(user)))
 }
 
