@@ -129,6 +129,10 @@ pub(super) fn creation(
         "LogConfig": { "Type": "none" },
         "RestartPolicy": { "Name": "no" },
     });
+    if around.hostname.is_some() && around.network == "none" {
+        // Docker starts the program before the sidecar can add the address on which it may listen.
+        host["Sysctls"]["net.ipv4.ip_nonlocal_bind"] = "1".into();
+    }
     if is_writable {
         // Podman would pass them on to any user, who could then become root.
         let of_root = ROOT_CAPABILITIES.into_iter().filter(|_| image.starts_as_root(spec));
