@@ -9,6 +9,7 @@ from pathlib import Path
 
 import rig
 from disaster import atoll
+from guest import Guest
 from laptop import ACME, step
 from rig import on, run, wait_until
 
@@ -88,13 +89,15 @@ class Neighbour:
         assert self.acknowledged <= set(page.split()), self.acknowledged - set(page.split())
 
 
-def install():
+def install(options=""):
     rig.zone([f"*.apps A {ADDRESS}"])
-    atoll(f"setup root@{ADDRESS} --zone apps.example.com --region ams {ACME}")
+    atoll(f"setup root@{ADDRESS} --zone apps.example.com --region ams {ACME} {options}")
 
 
 def add_tenants():
-    server(r"sed -i '/^\[edge\]/a requests_max = 64' /etc/atoll/node.toml; systemctl restart atoll-node")
+    server(r"sed -i '/^\[edge\]/a requests_max = 64' /etc/atoll/node.toml")
+    # Under emulation, a successor comes too late for a hot restart.
+    server(f"systemctl stop atoll-node && flock -w 120 {DATA}/lock true && systemctl start atoll-node")
     wait_until("the node is back", TIMEOUT, lambda: "alive" in run("laptop", "atoll nodes").stdout)
     for org in "acme", "globex":
         atoll(f"orgs create {org}")
@@ -160,6 +163,24 @@ def preallocation():
     wait_until("the app has its data", TIMEOUT, lambda: inside("hog", "cat $VOLUME_DATA/marker").strip() == "kept")
 
 
+def memory():
+    """The greedy process is a worker, so its program goes on."""
+    assert "137" in (output := inside("hog", "dd if=/dev/zero of=/dev/null bs=900M count=1; echo $?")), output
+    wait_until("its status says why", 60, lambda: "lack of memory" in atoll("status hog 2>&1", "globex"))
+
+
+def processes():
+    """Needs a kernel of its own, whose limit it lowers."""
+    server("echo 1000 >/proc/sys/kernel/threads-max")
+    wait_until("the host follows", 60, lambda: server("cat /sys/fs/cgroup/atoll.slice/pids.max").strip() == "750")
+    script = 'for (1..2000) { $pid = fork // last; $pid or sleep 300, exit; push @all, $pid } sleep 20; kill 9, @all; 1 while wait > 0; print 0+@all'
+    assert 375 < int(count := inside("hog", f"perl -e '{script}'")) < 750, count
+
+
+def cpu():
+    inside("hog", "perl -e '$end = time + 60; fork for 1..5; 1 while time < $end; 1 while wait > 0'")
+
+
 def builds():
     command = "perl -e '$end = time + 30; fork for 1..4; 1 while time < $end; 1 while wait > 0'"
     deploy("globex", "busy", f'run = ["perl", "web.pl"]\nbuild.install = "{command}"\n' + volume())
@@ -170,12 +191,27 @@ def deploy_and_back_up(size):
     atoll("backups create shop/web", "acme")
 
 
-def drill():
+def database():
+    """Runs PostgreSQL through a load and a backup, and reports the memory that is left."""
+    rig.write(rig.SHARE / "acme/bank/atoll.toml", 'manifest = 2\napp = "bank"\nregions.ams.min = 1\n'
+              '[service.idle]\nrun = ["sleep", "infinity"]\nfiles = []\nport = false\n')
+    atoll("add postgres --runtime host -f bank/atoll.toml", "acme")
+    atoll("deploy -f bank/atoll.toml", "acme")
+    atoll("exec bank/db -- sh -c 'pgbench -qis 2 && pgbench -c 4 -T 20'", "acme")
+    atoll("backups create bank/db", "acme")
+    print(server("grep -e MemTotal -e MemAvailable /proc/meminfo"), flush=True)
+    assert server("grep oom_kill /proc/vmstat").split() == ["oom_kill", "0"]
+
+
+def drill(*first_steps):
     with step("three apps"):
         add_tenants()
     neighbour = Neighbour()
     with neighbour.writes_during("idle"):
         time.sleep(20)
+    for run_step in first_steps:
+        with neighbour.writes_during(run_step.__name__):
+            run_step()
     with neighbour.writes_during("hard limits"):
         fill("limited", "$VOLUME_DATA")
         fill("limited", "/tmp")
@@ -222,3 +258,13 @@ def neighbours():
         assert "lost" not in server(f"cat {DATA}/volumes/*/data/unsynced || true")
     with step("atoll uninstall"):
         on("fra", "atoll uninstall --yes; rm -r /var/lib/atoll")
+
+
+def guest_neighbours():
+    """The same with cgroup v2, whose controllers the rig's servers lack, on the smallest server.
+
+    Emulation is too slow for a container to start in time.
+    """
+    Guest(ADDRESS, memory_mib=1024, has_packages=True).boot()
+    install("--no-containers")
+    drill(database, memory, cpu, builds, processes).check()
