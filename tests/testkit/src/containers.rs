@@ -1,7 +1,10 @@
 //! A container engine and a registry of the test's own: podman and Debian's docker-registry, with all their files in one
 //! folder. Containers get no network but their own loopback.
 
+mod dockerd;
 mod stock;
+
+pub use dockerd::Dockerd;
 
 use crate::wait::{wait_for, wait_until};
 use crate::{processes, watchdog};

@@ -24,6 +24,7 @@ pub(crate) mod pushes;
 pub(crate) mod releases;
 pub(crate) mod releasing;
 pub(crate) mod rollbacks;
+mod runtimes;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
 pub(crate) mod starting_and_stopping;

@@ -11,4 +11,4 @@ mod roles;
 pub(crate) mod sandbox;
 pub(crate) mod sign_in;
 pub(crate) mod tenants;
-mod virtual_machine;
+pub(crate) mod virtual_machine;

@@ -30,7 +30,8 @@ from = ["worker"]
 to   = "web"
 "#;
 
-fn start() -> Platform {
+/// Starts a platform whose host gives each program a microVM.
+pub(crate) fn start() -> Platform {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/vm");
     let made = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/vm/build"))
         .arg(&images)

@@ -1,0 +1,262 @@
+//! The conformance suite: one app in each runtime. The manual's table has the expected results.
+
+use crate::security::virtual_machine;
+use atoll_testkit::containers::{Dockerd, Engine, write_image};
+use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Command;
+use std::time::Duration;
+
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/runtimes.md");
+const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/runtime_probe.rs");
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+const MANIFEST: &str = r#"manifest = 2
+app = "probe"
+regions.cdg.min = 1
+secrets.key.generate = true
+
+[service.web]
+SOURCE
+run = ["sh", "start"]
+port = 8080
+ports.admin = 9002
+public = true
+drain = "1s"
+stop_signal = "SIGUSR1"
+stop_timeout = "1m"
+env = { KEY = { secret = "key" }, KEY_FILE = { secret = "key", as = "file" } }
+volume = [{ name = "data" }]
+check = [{ kind = "exec", run = ["sh", "-c", "busybox hostname >>$VOLUME_DATA/checked"], every = "10s", timeout = "1m", grace = "5m" }, { kind = "tcp", grace = "5m" }]
+backup.before = ["sh", "-c", "./probe tcp 127.0.0.1:9003 >$VOLUME_DATA/dump"]
+
+[service.client]
+SOURCE
+run = ["./probe", "serve-udp", "127.0.0.1:$PORT"]
+protocol = "udp"
+port = 5000
+calls = ["web"]
+xds = true
+egress = []
+resources.memory = "256MiB"
+"#;
+
+const START: &str = "trap 'echo signal >$VOLUME_DATA/stopped; exit' USR1
+trap 'echo last-words; exit 5' USR2; echo $$ >$VOLUME_DATA/pid
+echo to-output; echo to-errors >&2
+./probe serve-tcp 0.0.0.0:9000 & ./probe serve-udp 0.0.0.0:9001 & ./probe serve-tcp $ATOLL_ADDRESS:9002 &
+./probe serve-tcp 127.0.0.1:9003 & ./probe serve-tcp 127.0.0.1:$PORT & wait";
+
+const SLEEPER: &str = r#"manifest = 2
+app = "sleeper"
+regions.cdg = { min = 0, max = 1 }
+
+[service.web]
+SOURCE
+run = ["./probe", "serve-tcp", "0.0.0.0:$PORT"]
+public = true
+sleep = { after = "2s", hold = "2m" }
+timeout.headers = "3m"
+check = [{ kind = "tcp", grace = "5m" }]
+"#;
+
+/// The name of a row in the manual, and a function that panics unless the runtime can do that.
+type Case = (&'static str, fn(&Runtime));
+
+const CASES: [Case; 17] = [
+    ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
+    ("exec", |runtime| {
+        let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
+        let output =
+            runtime.platform.atoll().run_with(&["exec", "probe/web", "--", "sh", "-c", script], b"input ");
+        assert!(
+            output.code == 9 && output.stdout == "input 127.0.0.1\n" && output.stderr.contains("failure"),
+            "{output:?}"
+        );
+    }),
+    ("names", |runtime| {
+        assert_eq!(runtime.sh("web", "busybox hostname"), "web");
+        runtime.call("client", &["tcp web:8080", "tcp web.probe.internal:80", "tcp ${WEB_URL#*//}"]);
+    }),
+    ("ports", |runtime| {
+        let by_address = format!("tcp {}:9000", runtime.sh("web", "echo $ATOLL_ADDRESS"));
+        runtime.call("client", &["tcp web:9000", "tcp web:9002", &by_address]);
+        assert!(runtime.sh("client", "! ./probe connect web:9003 2>&1").contains("refused"));
+    }),
+    ("UDP", |runtime| {
+        runtime.call("client", &["udp web:9001"]);
+        runtime.call("web", &["udp client:5000"]);
+    }),
+    ("egress", |runtime| {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = format!("./probe connect host.internal:{}", server.local_addr().unwrap().port());
+        assert_eq!(runtime.sh("web", &connect), "connected");
+        runtime.sh("client", &format!("! {connect}"));
+    }),
+    ("xDS", |runtime| {
+        assert_eq!(runtime.sh("client", "./probe connect 127.0.0.1:$ATOLL_XDS_PORT"), "connected")
+    }),
+    ("secrets", |runtime| {
+        assert_eq!(runtime.sh("web", "echo ${KEY:?}"), runtime.sh("web", "busybox cat $KEY_FILE"))
+    }),
+    ("checks", |runtime| assert!(runtime.sh("web", "busybox cat $VOLUME_DATA/checked").starts_with("web"))),
+    ("logs", |runtime| {
+        let logs = runtime.atoll(&["logs", "probe"]).stdout;
+        assert!(logs.contains("to-output\n") && logs.contains("to-errors\n"), "{logs}");
+    }),
+    ("jobs", |runtime| {
+        let output = runtime.atoll(&["run", "probe/client", "--", "sh", "-c", "echo result; exit 7"]);
+        assert_eq!(output.expect_code(7).stdout, "result\n");
+    }),
+    ("volumes", |runtime| {
+        runtime.sh("web", "echo first >$VOLUME_DATA/row");
+        let _done = runtime.atoll(&["restart", "probe/web"]).expect_code(0);
+        assert_eq!(runtime.sh("web", "busybox cat $VOLUME_DATA/row"), "first");
+    }),
+    ("signals", |runtime| assert_eq!(runtime.sh("web", "busybox cat $VOLUME_DATA/stopped"), "signal")),
+    ("backups", |runtime| {
+        let _done = runtime.atoll(&["backups", "create", "probe/web"]).expect_code(0);
+        runtime.sh("web", "echo second >$VOLUME_DATA/row");
+        let backups = runtime.platform.api("/v1/backups?app=probe");
+        let _done = runtime.atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+        assert_eq!(runtime.sh("web", "cd $VOLUME_DATA; busybox cat row dump"), "first\n127.0.0.1");
+    }),
+    ("limits", |runtime| {
+        let output = runtime.atoll(&["run", "probe/client", "--", "./probe", "allocate"]);
+        assert!(output.code != 0 && format!("{output:?}").contains("memory"), "{output:?}");
+    }),
+    ("exit causes", |runtime| {
+        let _ends_too = runtime.atoll(&[
+            "exec",
+            "probe/web",
+            "--",
+            "sh",
+            "-c",
+            "kill -USR2 $(busybox cat $VOLUME_DATA/pid)",
+        ]);
+        let exit = wait_for("the program ends", TIMEOUT, || {
+            runtime
+                .platform
+                .instances("probe")
+                .iter()
+                .map(|one| one["last_exit"].clone())
+                .find(Value::is_object)
+        });
+        assert!(
+            exit["status"] == 5 && exit["output_tail"].as_str().unwrap().contains("last-words"),
+            "{exit}"
+        );
+    }),
+    ("sleep", |runtime| {
+        let _done = runtime.atoll(&["delete", "probe", "--yes"]).expect_code(0);
+        runtime.deploy(SLEEPER);
+        wait_until("it sleeps", TIMEOUT, || {
+            runtime.platform.instances("sleeper").iter().any(|one| one["asleep"] == true && one["pid"] == 0)
+        });
+        assert_eq!(runtime.visit("sleeper"), "198.18.0.3");
+    }),
+];
+
+struct Runtime {
+    platform: Platform,
+    /// Builds the image, if the runtime needs one.
+    builder: Option<Engine>,
+}
+
+impl Runtime {
+    fn atoll(&self, words: &[&str]) -> CliOutput {
+        self.platform.atoll().run(words)
+    }
+
+    #[track_caller]
+    fn sh(&self, service: &str, script: &str) -> String {
+        let output = self.atoll(&["exec", &format!("probe/{service}"), "--", "sh", "-ec", script]);
+        output.expect_code(0).stdout.trim().to_owned()
+    }
+
+    /// Each call must arrive from the caller's address.
+    #[track_caller]
+    fn call(&self, caller: &str, calls: &[&str]) {
+        let output = self.sh(caller, &format!("echo $ATOLL_ADDRESS; ./probe {}", calls.join("; ./probe ")));
+        let lines = Vec::from_iter(output.lines());
+        assert_eq!(lines, vec![lines[0]; calls.len() + 1]);
+    }
+
+    fn visit(&self, app: &str) -> String {
+        self.platform.curl(&self.platform.edges()[0], app, "/").arguments(["-m", "180"]).run().text()
+    }
+
+    fn deploy(&self, manifest: &str) {
+        let source =
+            if self.builder.is_some() { "build.context = \".\"" } else { "files = [\"start\", \"probe\"]" };
+        let folder = self.platform.manifest("probe", &manifest.replace("SOURCE", source));
+        let mut deploy = self.platform.atoll().command();
+        deploy.arg("deploy").current_dir(&folder);
+        let program = match &self.builder {
+            Some(builder) => {
+                write_image(&folder, &[("start", START)]);
+                builder.lend(deploy.arg("--local-build"));
+                folder.join("root/probe")
+            }
+            None => fs::write(folder.join("start"), START).map(|()| folder.join("probe")).unwrap(),
+        };
+        let mut rustc = Command::new("rustc");
+        rustc
+            .args(["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", PROBE, "-o"])
+            .arg(program);
+        for mut command in [rustc, deploy] {
+            let output = command.output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
+    }
+
+    /// Runs all cases, and compares the results with a column of the manual.
+    fn check(self, column: &str) {
+        self.deploy(MANIFEST);
+        let passes = |case: fn(&Self)| catch_unwind(AssertUnwindSafe(|| case(&self))).is_ok();
+        let results = CASES.map(|(name, case)| (name, if passes(case) { "yes" } else { "no" }));
+        let manual = fs::read_to_string(MANUAL).unwrap();
+        let rows = manual.lines().filter_map(|line| line.strip_prefix('|'));
+        let rows = Vec::from_iter(rows.map(|row| Vec::from_iter(row.split('|').map(str::trim))));
+        let position = rows[0].iter().position(|title| *title == column).unwrap();
+        assert_eq!(results[..], Vec::from_iter(rows[2..].iter().map(|row| (row[0], row[position]))));
+    }
+}
+
+fn start(arguments: &[&str]) -> Platform {
+    Platform::start(Options::regions(&["cdg"]).arguments(arguments))
+}
+
+#[test]
+fn program() {
+    require!("basics", "root", "namespaces", "busybox");
+    Runtime { platform: start(&[]), builder: None }.check("program");
+}
+
+#[test]
+fn sandbox() {
+    require!("basics", "root", "namespaces", "busybox");
+    Runtime { platform: start(&["--sandbox"]), builder: None }.check("sandbox");
+}
+
+#[test]
+fn podman() {
+    require!("basics", "root", "namespaces", "busybox", "containers");
+    let Some(engine) = Engine::start() else { return };
+    Runtime { platform: start(&["--engine", &engine.url()]), builder: Some(engine) }.check("podman");
+}
+
+#[test]
+fn docker() {
+    require!("basics", "root", "namespaces", "busybox", "containers", "dockerd");
+    let (Some(builder), dockerd) = (Engine::start(), Dockerd::start()) else { return };
+    Runtime { platform: start(&["--engine", &dockerd.url()]), builder: Some(builder) }.check("Docker");
+}
+
+#[test]
+fn microvm() {
+    require!("basics", "root", "namespaces", "busybox", "qemu", "kernel", "ip", "tun");
+    Runtime { platform: virtual_machine::start(), builder: None }.check("microVM");
+}
