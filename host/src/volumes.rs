@@ -184,10 +184,15 @@ impl Volumes {
             create(&path, claim.access)?;
         }
         let base = found.clone().unwrap_or_else(|| Identity::new(&claim.set));
-        let identity = Identity { cluster: Some(claim.cluster.clone()), names, ..base };
-        match found.as_ref() == Some(&identity) {
+        let mut identity = Identity { cluster: Some(claim.cluster.clone()), names, ..base };
+        let is_known = found.as_ref() == Some(&identity);
+        identity
+            .sizes
+            .extend(claim.volumes.iter().filter_map(|one| Some((one.name.clone(), one.size_bytes?))));
+        match is_known {
             true => {
-                // Volumes on a read-only disk can still be read.
+                // Volumes on a full or read-only disk can still be read.
+                let _keeps_its_sizes = found.as_ref() != Some(&identity) && identity.write(&folder).is_err();
                 let _keeps_its_time = identity::touch(&folder).is_err();
                 Ok(())
             }

@@ -41,7 +41,7 @@ pub(crate) async fn run(
     let dump = blocking(|| DumpFolder::create(&mut instance, words))?;
     let image = volumes.image_of(set);
     let image_bytes = blocking(|| image.size_bytes());
-    let kill_limits = size::unenforced(instance.volume_limits, image_bytes);
+    let kill_limits = blocking(|| size::unenforced(instance.volume_limits, image_bytes));
     let limits =
         Vec::from_iter(kill_limits.iter().map(|limit| SizeLimit { includes_dump: true, ..limit.clone() }));
     let excess = size::room(&limits).await.err();

@@ -172,9 +172,11 @@ impl Instance {
                 }
             };
             let image_bytes = mounting.as_ref().and_then(MountProgress::image_bytes);
-            volumes::size::room(&volumes::size::unenforced(size_limits, image_bytes))
-                .await
-                .map_err(|full| full.to_string())?;
+            volumes::size::room(&atoll_process::files::blocking(|| {
+                volumes::size::unenforced(size_limits, image_bytes)
+            }))
+            .await
+            .map_err(|full| full.to_string())?;
             let disk_warning = unpack_files(&context, &record, &say).await?;
             if let Some(resize) = resize.as_mut().filter(|_| is_usable) {
                 resize.begin(&say, cancellation).await?;

@@ -4,8 +4,8 @@ use super::{HostContext, Instance};
 use crate::volumes::images::ImageCopy;
 use crate::volumes::{VolumeLock, size};
 use atoll_bundle_replica::ProgressReporter;
+use atoll_model::ObjectId;
 use atoll_model::size::format_size;
-use atoll_model::{ObjectId, VolumeName};
 use atoll_process::files::blocking;
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct VolumeResize {
     context: Arc<HostContext>,
     set: ObjectId,
-    names: Vec<VolumeName>,
+    limits: Vec<size::SizeLimit>,
     size_bytes: Option<u64>,
     /// A copy must not delay a program that comes back after a reboot.
     is_first_start: bool,
@@ -37,7 +37,7 @@ impl Instance {
         Some(VolumeResize {
             context: Arc::clone(&self.context),
             set: self.saved.volumes.clone().filter(|_| self.inputs.volumes.is_none())?,
-            names: self.saved.spec.volumes.iter().map(|volume| volume.name.clone()).collect(),
+            limits: self.volume_limits(),
             size_bytes: size::image_bytes(&self.volume_limits()),
             is_first_start: self.saved.started_ms == 0
                 && self.saved.last_exit.as_ref().is_none_or(|exit| !exit.start_error.is_empty()),
@@ -56,8 +56,7 @@ impl VolumeResize {
         stop: CancellationToken,
     ) -> Result<(), String> {
         let (volumes, current) = (Arc::clone(&self.context.storage.volumes), self.current_bytes());
-        let undeclared = || blocking(|| volumes.undeclared_bytes(&self.set, &self.names));
-        self.size_bytes = self.size_bytes.map(|bytes| bytes.saturating_add(undeclared()));
+        self.size_bytes = blocking(|| size::wanted_image_bytes(&self.limits, current));
         let Some(wanted) = self.size_bytes.filter(|_| self.is_first_start && self.differs()) else {
             return Ok(());
         };

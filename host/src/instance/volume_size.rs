@@ -75,7 +75,7 @@ impl Instance {
 
     pub(super) fn watch_volume_sizes(&mut self) {
         self.inputs.resource_check = Some(tokio::time::Instant::now());
-        let limits = self.measured_limits();
+        let limits = atoll_process::files::blocking(|| self.measured_limits());
         let Some(process) = self.program.process.as_ref().filter(|_| !limits.is_empty()) else { return };
         let record = InstanceRecord { program: saved_process(Some(process)), ..self.saved.clone() };
         let context = Arc::clone(&self.context);

@@ -42,6 +42,9 @@ pub(crate) struct Identity {
     /// In a move, the size of the source's disk image, so that the copy gets one at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_bytes: Option<u64>,
+    /// The last `size` of each volume. One that leaves the manifest keeps its part of the disk image.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sizes: BTreeMap<VolumeName, u64>,
     /// The measured limits under which a backup's command has run. These volumes may hold its dump beside their data.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dump_limits: BTreeMap<VolumeName, u64>,
@@ -61,6 +64,7 @@ impl Identity {
             generation: Some(0),
             newer_backup: None,
             image_bytes: None,
+            sizes: BTreeMap::new(),
             dump_limits: BTreeMap::new(),
         }
     }

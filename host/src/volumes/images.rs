@@ -6,9 +6,8 @@
 
 use super::{Identity, VolumeAccess, VolumeLock, Volumes, create, identity};
 use crate::disk::image::{DiskImage, Provisioning, SUFFIX, is_mount_point};
-use crate::folder_usage::readable_usage;
 use atoll_bundle::remove_tree;
-use atoll_model::{ObjectId, VolumeName};
+use atoll_model::ObjectId;
 use atoll_process::files::private_dir;
 use atoll_transfer::{Receiver, Sender, TransferError};
 use std::fs::{self, File};
@@ -135,14 +134,6 @@ impl Volumes {
             false => fs::rename(from.folder, to.folder)?,
         }
         File::open(&self.folder)?.sync_all().and_then(|()| self.attach(new))
-    }
-
-    /// The data of a set's volumes other than `declared`, in whole MiB. It stays in their image, and needs its own room.
-    pub(crate) fn undeclared_bytes(&self, set: &ObjectId, declared: &[VolumeName]) -> u64 {
-        let names = self.identity_of(set).map(|identity| identity.names).unwrap_or_default();
-        let others = names.iter().filter(|name| !declared.contains(name));
-        let sizes = others.map(|name| readable_usage(&self.folder_of(set).join(name.as_str())));
-        sizes.fold(0, u64::saturating_add) >> 20 << 20
     }
 
     /// Gives a set that may be in use this hard limit. If that takes a new image, it returns a copy to [finish](Self::finish_copy).

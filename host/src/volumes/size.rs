@@ -5,7 +5,7 @@
 
 use super::{Identity, VolumeError, Volumes};
 use crate::disk::image::slack_bytes;
-use crate::folder_usage::{disk_usage, image_usage};
+use crate::folder_usage::{disk_usage, image_usage, readable_usage};
 use atoll_model::size::format_size;
 use atoll_model::{ObjectId, VolumeName};
 use std::fmt;
@@ -73,11 +73,26 @@ pub(crate) fn image_bytes(volumes: &[SizeLimit]) -> Option<u64> {
     sum.filter(|bytes| *bytes > 0)
 }
 
-/// The limits that must be measured, given the size of their disk image. Several volumes share theirs, so only the sum
-/// of their sizes counts: a measured limit would kill the program where it expects `ENOSPC`.
+/// The size that a set's image should have, given its present one. Volumes that have left the manifest stay in it: they
+/// keep their part, and get room for their data. Blocks.
+pub(crate) fn wanted_image_bytes(volumes: &[SizeLimit], current_bytes: Option<u64>) -> Option<u64> {
+    let (declared, folder) = (image_bytes(volumes)?, volumes.first()?.folder.parent()?);
+    let Ok(Some(Identity { mut names, sizes, .. })) = Identity::read(folder) else { return Some(declared) };
+    names.retain(|name| volumes.iter().all(|volume| volume.name.as_ref() != Some(name)));
+    let with_parts =
+        names.iter().filter_map(|name| sizes.get(name).copied()).fold(declared, u64::saturating_add);
+    // Whole MiB, so that a copy of the same data needs no further resize.
+    let data = names.iter().map(|name| readable_usage(&folder.join(name.as_str())) >> 20 << 20);
+    Some(data.fold(declared, u64::saturating_add).max(with_parts.min(current_bytes.unwrap_or(0))))
+}
+
+/// The limits that must be measured, given the size of their disk image. On a host with images, only the sum of several
+/// volumes' sizes counts, since they share one. Blocks.
 pub(crate) fn unenforced(mut limits: Vec<SizeLimit>, current_bytes: Option<u64>) -> Vec<SizeLimit> {
-    if current_bytes.is_some() && current_bytes <= image_bytes(&limits) {
-        limits.iter_mut().for_each(|limit| limit.size_bytes = current_bytes);
+    let enforced = current_bytes.filter(|_| current_bytes <= wanted_image_bytes(&limits, current_bytes));
+    let sum = image_bytes(&limits).filter(|_| limits.len() > 1 && current_bytes.is_none());
+    for limit in &mut limits {
+        limit.size_bytes = enforced.or_else(|| sum.filter(|_| limit.has_slack)).or(limit.size_bytes);
     }
     limits.retain(|limit| limit.bytes().is_some_and(|bytes| current_bytes.is_none_or(|image| bytes < image)));
     limits

@@ -164,6 +164,9 @@ fn volumes_share_their_image_and_one_that_is_left_behind_takes_no_room() {
     let _adds_it = ledger.deploy("cdg", two).expect_code(0);
     fs::write(ledger.folder_on(HOSTS[0]).join("uploads/file"), vec![1; 10 << 20]).unwrap();
     let _is_not_full = ledger.run(&["restart", "ledger"]).expect_code(0);
+    let three = format!("{two}\n[[service.web.volume]]\nname = 'extra'\nsize = '4MiB'");
+    let _adds_another = ledger.deploy("cdg", &three).expect_code(0);
+    let _has_two_again = ledger.run(&["rollback", "ledger", "--leave-data"]).expect_code(0);
     let _removes_it = ledger.run(&["rollback", "ledger", "--leave-data"]).expect_code(0);
     fs::write(ledger.folder_on(HOSTS[0]).join("data/log"), vec![1; 11 << 20]).unwrap();
     ledger.write();
