@@ -124,7 +124,7 @@ impl DrainSnapshot {
             volumes: placement.volumes.as_ref().map(ToString::to_string),
             elsewhere: self.elsewhere.contains(&placement.cluster.to_string()),
         };
-        // Such as those of a suspended organization, or of a service that was scaled down.
+        // Volumes without an instance stay too, as after a suspension or a scale-down.
         let free = self.volumes.iter().filter(|set| {
             set.host == node.name
                 && set.is_usable()

@@ -24,17 +24,17 @@ const KEYS_MAX: usize = 4;
 #[derive(PartialEq, Eq)]
 enum ConfigSource {
     Storage,
-    /// It has another polynomial for the chunker, which only costs some deduplication.
+    /// A new configuration. Its chunker has another polynomial, which only costs some deduplication.
     Generated,
 }
 
 impl Repository {
-    /// Writes nothing.
+    /// Opens the repository, and writes nothing.
     pub(super) fn open(&self, read_error: FirstReadError) -> Result<Restic<OpenStatus>, BackupError> {
         Ok(self.unlock(read_error)?.0)
     }
 
-    /// Also replaces a missing or damaged `config` or key file, which restic and earlier versions need.
+    /// Opens it for a backup. Replaces a missing or damaged `config` or key file, which restic and earlier versions need.
     pub(super) fn open_or_create(&self) -> Result<Restic<OpenStatus>, BackupError> {
         let remove = |files: Vec<FileName>| {
             files.iter().try_for_each(|file| self.storage.remove(file)).map_err(BackupError::Failed)

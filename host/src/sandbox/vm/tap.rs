@@ -14,11 +14,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub(super) const DEVICE: &str = "tap0";
-/// Both ends have it: without ARP, a device sends to its own address.
+/// The MAC address of both ends: without ARP, a device sends to its own address.
 pub(super) const MAC_ADDRESS: &str = "02:00:00:00:00:01";
 const IP_PROGRAM: &str = "/sbin/ip";
 const TUN_FILE: &str = "/dev/net/tun";
-/// The most that a tap device takes. The sidecar does not fragment the datagrams that it injects.
+/// The largest MTU of a tap device. The sidecar does not fragment the datagrams that it injects.
 const MTU: u32 = 65_521;
 /// The source of health checks and `atoll forward`. The guest would answer 127.0.0.1 by itself.
 const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 54);
