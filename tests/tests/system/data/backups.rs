@@ -175,7 +175,7 @@ pub(crate) fn newest(platform: &Platform) -> Value {
     platform.api("/v1/backups?app=diary")[0].clone()
 }
 
-fn downloaded_visits(platform: &Platform, backup: &Value) -> usize {
+pub(crate) fn downloaded_visits(platform: &Platform, backup: &Value) -> usize {
     let id = &backup["id"].as_str().unwrap()[..8];
     let file = platform.scratch(id).join("backup.tar");
     // The second run finds the file.

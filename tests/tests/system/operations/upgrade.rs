@@ -1,6 +1,7 @@
 //! A platform of an earlier version is upgraded node by node, under load. At every step nodes of both versions serve,
 //! call and deploy together, and no request fails. `tests/upgrade/run` builds that version and runs these tests.
 
+use crate::data::backups::{downloaded_visits, newest};
 use crate::data::volumes::{deploy_diary, visit};
 use atoll_testkit::{Load, Options, Platform, atoll_binary, processes, require, wait_for, wait_until};
 use atoll_tests::shop_manifest_with_api;
@@ -29,9 +30,65 @@ fn control_goes_last() {
     upgrade(["host", "gateway", "edge", "control"]);
 }
 
+#[test]
+#[ignore = "needs an earlier version: tests/upgrade/run"]
+fn earlier_backups_restore() {
+    require!("basics");
+    if !has_volumes(&earlier_program()) {
+        return println!("skipped: earlier_backups_restore needs a release with backups");
+    }
+    let installed = tempfile::tempdir().unwrap();
+    let path = |name: &str| installed.path().join(name);
+    install(&earlier_program(), &path("atoll"));
+    let mut platform = Platform::start(Options::regions(&["cdg"]).as_operator().earlier_program(&path("atoll")));
+    let lines = |platform: &Platform| visit(platform, &platform.edges()[0]);
+    let run = |platform: &Platform, words: &[&str]| drop(platform.atoll().run(words).expect_code(0));
+    fs::write(path("passphrase"), "correct horse\n").unwrap();
+    let control = |words: &[&str], config: &Path| {
+        let mut command = Command::new(path("atoll"));
+        command.arg("control").args(words).arg(path("control.age")).arg("--config").arg(config);
+        let output = command.arg("--passphrase-file").arg(path("passphrase")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    deploy_diary(&platform);
+    assert_eq!(lines(&platform), "1");
+    run(&platform, &["backups", "create", "diary/web"]);
+    let earlier = newest(&platform);
+    control(&["backup"], &platform.data().join("nodes/cdg1-control.toml"));
+    assert_eq!(lines(&platform), "2");
+    assert!(platform.stop().success());
+
+    install(atoll_binary(), &path("atoll"));
+    platform.start_again();
+    run(&platform, &["orgs", "create", "later"]);
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
+    control(&["restore", "--yes"], held.config_aside());
+    drop(held);
+    platform.wait_until_ready_node("cdg1-control");
+    platform.wait_until_whole("diary", &[("cdg", 1)]);
+    assert!(!platform.api("/v1/orgs").to_string().contains("later"));
+    assert_eq!(lines(&platform), "3");
+
+    // A new backup repairs the repository, so the earlier one is read before that, and after it.
+    assert_eq!(downloaded_visits(&platform, &earlier), 1);
+    run(&platform, &["backups", "create", "diary/web"]);
+    for (backup, expected) in [(earlier, "2"), (newest(&platform), "4")] {
+        run(&platform, &["backups", "restore", backup["id"].as_str().unwrap()]);
+        assert_eq!(lines(&platform), expected);
+    }
+}
+
+fn earlier_program() -> PathBuf {
+    std::env::var_os("ATOLL_TEST_EARLIER").expect("ATOLL_TEST_EARLIER is not set").into()
+}
+
+/// The first release has neither volumes nor backups.
+fn has_volumes(program: &Path) -> bool {
+    Command::new(program).args(["volumes", "--help"]).output().unwrap().status.success()
+}
+
 fn upgrade(roles: [&str; 4]) {
-    let earlier =
-        PathBuf::from(std::env::var_os("ATOLL_TEST_EARLIER").expect("ATOLL_TEST_EARLIER is not set"));
+    let earlier = earlier_program();
     let installed = tempfile::tempdir().unwrap();
     let program = installed.path().join("atoll");
     install(&earlier, &program);
@@ -39,9 +96,7 @@ fn upgrade(roles: [&str; 4]) {
     instances_outlive_their_hosts(&platform);
     deploy(&platform, "before");
 
-    // The first release has no volumes.
-    let has_volumes = Command::new(&earlier).args(["volumes", "--help"]).output().unwrap().status.success();
-    let mut diary = has_volumes.then(|| Diary::deploy(&platform));
+    let mut diary = has_volumes(&earlier).then(|| Diary::deploy(&platform));
 
     // Named ports came in the same release.
     let has_private_networks = platform.instances("shop")[0]["isolated"].is_boolean();
