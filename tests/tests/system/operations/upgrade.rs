@@ -40,7 +40,8 @@ fn earlier_backups_restore() {
     let installed = tempfile::tempdir().unwrap();
     let path = |name: &str| installed.path().join(name);
     install(&earlier_program(), &path("atoll"));
-    let mut platform = Platform::start(Options::regions(&["cdg"]).as_operator().earlier_program(&path("atoll")));
+    let mut platform =
+        Platform::start(Options::regions(&["cdg"]).as_operator().earlier_program(&path("atoll")));
     let lines = |platform: &Platform| visit(platform, &platform.edges()[0]);
     let run = |platform: &Platform, words: &[&str]| drop(platform.atoll().run(words).expect_code(0));
     fs::write(path("passphrase"), "correct horse\n").unwrap();
@@ -67,14 +68,16 @@ fn earlier_backups_restore() {
     platform.wait_until_ready_node("cdg1-control");
     platform.wait_until_whole("diary", &[("cdg", 1)]);
     assert!(!platform.api("/v1/orgs").to_string().contains("later"));
-    assert_eq!(lines(&platform), "3");
+    // The wait has added lines too.
+    let count: u32 = lines(&platform).parse().unwrap();
+    assert!(count > 2);
 
     // A new backup repairs the repository, so the earlier one is read before that, and after it.
     assert_eq!(downloaded_visits(&platform, &earlier), 1);
     run(&platform, &["backups", "create", "diary/web"]);
-    for (backup, expected) in [(earlier, "2"), (newest(&platform), "4")] {
+    for (backup, expected) in [(earlier, 2), (newest(&platform), count + 1)] {
         run(&platform, &["backups", "restore", backup["id"].as_str().unwrap()]);
-        assert_eq!(lines(&platform), expected);
+        assert_eq!(lines(&platform), expected.to_string());
     }
 }
 
