@@ -41,6 +41,7 @@ pub(crate) fn start(
     let id = ObjectId::from_parts(context.now_ms, rand::random());
     let place = (&backups.cluster, &location.region, &location.host);
     let set = VolumeSet {
+        sizes: super::quotas::volumes::restored_sizes(change, &backups),
         restoring: Some(RestoreInProgress { of: backups.set, source: None, backup, failure: String::new() }),
         manifest_region: location.manifest_region,
         ..VolumeSet::existing(id, place, backups.names, context.now_ms)

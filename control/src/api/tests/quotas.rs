@@ -2,7 +2,8 @@
 
 use super::tenant::Tenant;
 use crate::apps::quotas::{backups, volumes};
-use crate::state::store::objects::{Backup, Backups, Node, OrgQuotas, VolumeSet};
+use crate::apps::restores;
+use crate::state::store::objects::{Backup, Backups, Node, OrgQuotas, VolumeLocation, VolumeSet};
 use crate::testing::shop;
 use atoll_model::{ObjectId, OrgName, Roles};
 use http::Method;
@@ -62,6 +63,26 @@ async fn volumes_count_until_they_are_removed() {
     };
     store.change(move |change| change.put(&host)).await.unwrap();
     assert_eq!(used(&tenant).await["volume_bytes"], 64 * MIB, "the copies have left with their host");
+}
+
+#[tokio::test]
+async fn a_volume_that_has_left_the_manifest_counts_after_a_restore() {
+    let tenant = Tenant::start().await;
+    tenant.apply(Method::PUT, "shop", app("shop", "data", Some(1))).await;
+    let (store, context) = (&tenant.platform.store, tenant.platform.parts.context());
+    let mut original = store.list::<VolumeSet>("").remove(0);
+    original.sizes.insert("former".parse().unwrap(), Some(64 * MIB));
+    let location = VolumeLocation {
+        host: original.host.clone(),
+        region: original.region.clone(),
+        manifest_region: None,
+    };
+    let restore = store.change(move |change| {
+        change.put(&original)?;
+        restores::start(change, &context, Backups::of(original), "backup".to_owned(), location)
+    });
+    restore.await.unwrap();
+    assert_eq!(used(&tenant).await["volume_bytes"], 130 * MIB);
 }
 
 #[tokio::test]

@@ -49,6 +49,12 @@ pub(crate) fn check_restore(store: &Change<'_>, cluster: &ClusterName) -> Result
     Ok(())
 }
 
+/// The sizes that count for a restore of these backups. It also brings back the volumes that have left the manifest.
+pub(crate) fn restored_sizes(store: &Change<'_>, backups: &Backups) -> VolumeSizes {
+    let original = store.get::<VolumeSet>(&VolumeSet::tail(&backups.cluster, &backups.set));
+    original.map_or_else(|| existing_sizes(store, &backups.cluster), |set| set.sizes)
+}
+
 /// Gives the organization's default `size` to new volumes without one, and returns a warning for each. Those that
 /// exist keep the size that they have, or none.
 pub(crate) fn apply_default(store: &Change<'_>, org: &OrgName, app: &mut CompiledApp) -> Vec<String> {
