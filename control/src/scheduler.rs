@@ -5,11 +5,13 @@
 
 mod filter;
 mod load;
+mod runtime_needs;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use filter::{Rejections, Requirements, Runtime};
 pub(crate) use load::{Load, Reservation};
+pub(crate) use runtime_needs::RuntimeNeed;
 
 use crate::state::world::{NodeSeen, World};
 use atoll_model::NodeName;

@@ -1,6 +1,7 @@
 //! Measures what apps use of this host, for usage and history: their programs' CPU time and memory, and their volumes.
 
 use crate::instance::HostContext;
+use crate::runtime_class::RuntimeClass;
 use atoll_process::Drain;
 use atoll_process::stat::Stat;
 use atoll_process::usage::ProcessTable;
@@ -27,7 +28,7 @@ fn count_programs(context: &HostContext, ledger: &mut Ledger, now_ms: u64) {
         let running = board.values().filter(|shown| shown.view.pid > 0).map(|shown| {
             let first = shown.saved.container.as_ref().map(|process| process.pid);
             // The process that stands for a container is not the app's.
-            let own = shown.saved.spec.image.is_none().then_some(shown.view.pid);
+            let own = (shown.saved.runtime_class() != RuntimeClass::Container).then_some(shown.view.pid);
             (shown.saved.cluster.to_string(), own.into_iter().chain(first).collect())
         });
         running.collect()

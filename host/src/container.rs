@@ -18,6 +18,7 @@ mod kept;
 mod layout;
 mod libpod;
 mod oci_index;
+pub(crate) mod oci_process;
 mod owners;
 mod probe;
 mod pull;
@@ -210,14 +211,17 @@ impl Containers {
     }
 
     async fn maps_users(&self, spec: &ServiceSpec, image: &LocalImage) -> Result<bool, ContainerError> {
-        let engine = self.engine()?;
-        let is_rootful = std::fs::metadata(engine.socket()).is_ok_and(|socket| socket.uid() == 0);
         // That driver gives the folder of all containers to the root of the newest one, and locks the others out.
         Ok(!image.config.is_on_vfs
-            && spec.container.is_writable()
-            && is_rootful
-            && user_ranges::is_available()
-            && engine.is_podman().await?)
+            && (spec.container.is_writable() || spec.microvm)
+            && self.has_user_namespaces().await?)
+    }
+
+    /// Whether the engine can give each container a mapping of user ids.
+    pub(crate) async fn has_user_namespaces(&self) -> Result<bool, ContainerError> {
+        let engine = self.engine()?;
+        let is_rootful = std::fs::metadata(engine.socket()).is_ok_and(|socket| socket.uid() == 0);
+        Ok(is_rootful && user_ranges::is_available() && engine.is_podman().await?)
     }
 
     /// The first id of the range that belongs to a service, or to an app's builds.

@@ -30,6 +30,7 @@ use crate::network::{self, NetworkError};
 use crate::ports::Ports;
 use crate::program::{base_environment, open_to_all};
 use crate::region::{self, Region};
+use crate::runtime_class::RuntimeClass;
 use crate::sandbox::Sandboxes;
 use crate::sidecars::Sidecars;
 use crate::streams::Streams;
@@ -44,6 +45,7 @@ use atoll_process::files::private_dir;
 use atoll_process::{Drain, ListenError, Metrics, Sockets};
 use atoll_telemetry::Telemetry;
 use atoll_wire::node::{LogLines, ReadLogs};
+use atoll_wire::record::HostFeatures;
 use atoll_wire::sidecar::Denied;
 use futures_util::future::OptionFuture;
 use serde_json::{Value, json};
@@ -189,7 +191,7 @@ impl Host {
             Sandboxes::open(&config, &handles.data_dir, &handles.launcher).map_err(BindError::Sandbox)?;
         let sandboxes = Arc::new(sandboxes);
         let mut base_environment = base_environment();
-        if !sandboxes.kind().is_empty() {
+        if sandboxes.is_on {
             // Programs have users of their own, to whom the folders of the host's user are closed.
             base_environment.entry("PATH".to_owned()).and_modify(|path| *path = open_to_all(path));
         }
@@ -407,10 +409,30 @@ impl HostView {
         self.network.report()
     }
 
+    /// What the host announces to control's scheduler.
+    #[must_use]
+    pub fn features(&self, runs_builds: bool) -> HostFeatures {
+        let images = self.image_support();
+        let program_vms = self.sandboxes.offers_vms() && self.network.isolates(true);
+        let may_have_engine = matches!(images.containers, ProbeResult::Passed | ProbeResult::Pending);
+        HostFeatures {
+            container_engine: images.containers == ProbeResult::Passed,
+            volume_moves: true,
+            builds: runs_builds,
+            image_builds: images.builds == ProbeResult::Passed,
+            probes_builder: images.builds == ProbeResult::Pending,
+            probes_engine: images.containers == ProbeResult::Pending,
+            program_vms,
+            image_vms: program_vms && may_have_engine && !images.shares_user_ids,
+            lacks_limits: self.sandboxes.lacks_limits,
+            forces_vms: self.sandboxes.default_class() == RuntimeClass::MicroVm,
+        }
+    }
+
     /// Whether programs without a container get a sandbox.
     #[must_use]
     pub fn has_sandboxes(&self) -> bool {
-        !self.sandboxes.kind().is_empty()
+        self.sandboxes.is_on
     }
 
     /// The host's state as JSON, for `/state`.
@@ -418,7 +440,7 @@ impl HostView {
     pub fn state(&self) -> Value {
         let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let instances: Vec<Value> = board.values().map(shown).collect();
-        let isolation = Some(self.sandboxes.kind()).filter(|kind| !kind.is_empty()).unwrap_or("none");
+        let isolation = self.sandboxes.default_class().name();
         json!({ "isolation": isolation, "sidecar_socket": self.socket, "images": self.image_support(), "instances": instances })
     }
 

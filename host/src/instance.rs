@@ -6,14 +6,17 @@ mod calls;
 mod container;
 mod context;
 mod data_watch;
+mod driver;
 mod files;
 mod job_exit;
+mod launch;
 mod network;
 mod output;
 mod program;
 mod queue;
 mod record;
 mod resources;
+mod shared_volumes;
 mod sidecar;
 mod start_error;
 mod stop;
@@ -178,7 +181,7 @@ impl Instance {
     /// Registers the processes that were adopted.
     fn take_up(&mut self) -> io::Result<()> {
         self.find_container();
-        if self.program.process.is_some() || self.has_container() {
+        if self.program.process.is_some() || self.has_image() {
             self.context.runtime.ports.hold(self.saved.instance.as_str(), self.saved.port);
             self.inputs.volumes = self.context.storage.volumes.take_over(&self.saved.instance);
         }
@@ -187,7 +190,11 @@ impl Instance {
         self.watch_volume_sizes();
         self.watch_data(self.saved.started_ms);
         self.watch_volume_generation();
-        if self.program.process.is_some() && !self.saved.separated.is_empty() {
+        if self.program.process.is_some() {
+            self.lease_volumes(self.saved.shared_volumes.clone());
+            self.share_volumes();
+        }
+        if self.program.process.is_some() && self.saved.runtime_class().has_sandbox() {
             let found = self.context.runtime.sandboxes.of_running(&self.occupant());
             self.program.isolation = found.map_or_else(Isolation::Lost, Isolation::Sandbox);
         }

@@ -33,6 +33,7 @@ mod process;
 mod procfs;
 mod program;
 mod region;
+mod runtime_class;
 mod sandbox;
 mod secrets;
 mod sidecars;

@@ -13,9 +13,10 @@ pub(crate) mod vm;
 pub use enter::enter;
 pub(crate) use ownership::{give, is_shared};
 
-use crate::cgroups::Cgroups;
+use crate::cgroups::{Cgroups, Hierarchy};
 use crate::config::{Config, SandboxMode, VmConfig};
-use atoll_model::{ClusterName, InstanceId, Resources};
+use crate::runtime_class::RuntimeClass;
+use atoll_model::{ClusterName, InstanceId, Resources, ServiceSpec};
 use atoll_process::files::{private_dir, write_atomic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use vm::Machine;
+use vm::image::GuestImage;
 use vm::transport::AgentEndpoint;
 
 /// The first user id of services. systemd's list of reserved ranges has nothing from here on.
@@ -72,6 +74,7 @@ pub(crate) struct Sandbox {
 /// The instance for which a sandbox is made.
 #[derive(Debug)]
 pub(crate) struct SandboxSpec {
+    /// The service whose user it has.
     pub cluster: ClusterName,
     pub instance: InstanceId,
     /// The instance's folder on this host.
@@ -95,9 +98,17 @@ pub(crate) struct SandboxSpec {
     /// Its address, if it has a network identity.
     pub address: Option<Ipv4Addr>,
     pub stop_signal: i32,
+    pub has_vm: bool,
+    /// The image that its microVM runs.
+    pub image: Option<GuestImage>,
 }
 
 impl SandboxSpec {
+    /// The folder with its secrets. The container of an image has its own mounts of them.
+    fn secrets(&self) -> Option<PathBuf> {
+        Some(self.folder.join(SECRETS)).filter(|secrets| self.image.is_none() && secrets.is_dir())
+    }
+
     /// What the deploy names below folders that are hidden.
     fn named(&self) -> Vec<PathBuf> {
         let is_hidden = |path: &&PathBuf| PRIVATE.iter().any(|place| path.starts_with(place));
@@ -152,12 +163,14 @@ pub(crate) struct Sandboxes {
     /// The users of services.
     users: Mutex<BTreeMap<String, u32>>,
     /// Whether programs that start now get a sandbox.
-    is_on: bool,
+    pub(crate) is_on: bool,
     pub(crate) cgroups: Cgroups,
     mode: SandboxMode,
     vm: Option<VmConfig>,
-    /// Whether programs run in microVMs that can't get a tap device.
-    pub(crate) lacks_taps: bool,
+    /// Whether its microVMs get tap devices.
+    has_taps: bool,
+    /// Whether it refuses programs with a limit of memory.
+    pub(crate) lacks_limits: bool,
 }
 
 impl Sandboxes {
@@ -208,6 +221,12 @@ impl Sandboxes {
             // A restart on a full disk must need no room.
             atoll_process::files::keep(&file, &serde_json::to_vec(&users).map_err(io::Error::other)?, 0o600)?;
         }
+        let has_taps = config.vm.is_some() && vm::tap::is_available();
+        let obstacle = config.vm.as_ref().and_then(|vm| tried.and_then(|()| check_vm(Some(vm))).err());
+        if config.vm.is_some() && (obstacle.is_some() || !has_taps) {
+            let why = obstacle.as_deref().unwrap_or("a tap device needs iproute2 and the current `vm.conf`");
+            tracing::warn!(why, "this host has `[host.vm]`, and can't run services with `microvm`");
+        }
         Ok(Self {
             launcher: launcher.to_owned(),
             data_dir: data_dir.to_owned(),
@@ -215,8 +234,12 @@ impl Sandboxes {
             is_on,
             cgroups: Cgroups::find(config.slice.as_ref()),
             mode: config.sandbox,
-            lacks_taps: config.sandbox == SandboxMode::Vm && !vm::tap::is_available(),
-            vm: config.vm.clone().filter(|_| config.sandbox == SandboxMode::Vm),
+            has_taps,
+            lacks_limits: match config.sandbox {
+                SandboxMode::Off | SandboxMode::Vm => false,
+                SandboxMode::Auto | SandboxMode::On => !is_on || !Hierarchy::find().limits_memory(),
+            },
+            vm: config.vm.clone().filter(|_| obstacle.is_none() || config.sandbox == SandboxMode::Vm),
         })
     }
 
@@ -232,18 +255,27 @@ impl Sandboxes {
         }
     }
 
-    pub(crate) const fn uses_vms(&self) -> bool {
-        self.is_on && self.vm.is_some()
+    /// Whether it can run services with `microvm`.
+    pub(crate) const fn offers_vms(&self) -> bool {
+        self.vm.is_some() && self.has_taps
     }
 
-    /// What separates the programs here, for people; empty if nothing does.
-    #[must_use]
-    pub(crate) fn kind(&self) -> &'static str {
-        match (self.is_on, &self.vm) {
-            (false, _) => "",
-            (true, None) => "sandbox",
-            (true, Some(_)) => "vm",
+    /// Whether a service would get a microVM without a tap device.
+    pub(crate) fn lacks_tap(&self, spec: &ServiceSpec) -> bool {
+        !self.has_taps && self.class_of(spec) == RuntimeClass::MicroVm
+    }
+
+    /// The class of programs that ask for none.
+    pub(crate) const fn default_class(&self) -> RuntimeClass {
+        match (self.is_on, self.mode) {
+            (false, _) => RuntimeClass::Process,
+            (true, SandboxMode::Vm) => RuntimeClass::MicroVm,
+            (true, _) => RuntimeClass::Sandbox,
         }
+    }
+
+    pub(crate) const fn class_of(&self, spec: &ServiceSpec) -> RuntimeClass {
+        RuntimeClass::of(spec, self.default_class())
     }
 
     /// Makes the sandbox of an instance, whose folders are there. `None` if the host separates nothing. Blocks. The
@@ -263,7 +295,11 @@ impl Sandboxes {
         }
         let failed = |cause: io::Error| format!("its sandbox can't be made: {cause}");
         let user = self.user(cluster).map_err(failed)?;
-        let machine = self.vm.as_ref().map(|vm| machine(vm, occupant, self.launcher.clone()));
+        let machine = self
+            .vm
+            .as_ref()
+            .filter(|_| occupant.has_vm)
+            .map(|vm| machine(vm, occupant, self.launcher.clone()));
         let agent_file = folder.join(AGENT_FILE);
         match machine {
             Some(_) => AgentEndpoint::create(&agent_file, occupant.address.is_some()).map_err(failed)?,
@@ -290,8 +326,11 @@ impl Sandboxes {
         for tree in volumes.iter().chain(occupant.has_bundle.then_some(working_dir)) {
             give(tree, user).map_err(failed)?;
         }
-        let secrets = Some(folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
-        secrets.iter().try_for_each(|secrets| ownership::let_read(secrets, user)).map_err(failed)?;
+        occupant
+            .secrets()
+            .iter()
+            .try_for_each(|secrets| ownership::let_read(secrets, user))
+            .map_err(failed)?;
         let mut seen = Self::seen(occupant);
         seen.extend(
             machine.iter().flat_map(|machine| [machine.images.clone(), machine.agent_program.clone()]),
@@ -317,7 +356,6 @@ impl Sandboxes {
     /// The node's own folders that an instance sees.
     fn seen(occupant: &SandboxSpec) -> Vec<PathBuf> {
         let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle).cloned();
-        let secrets = Some(occupant.folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
         let trust = Some(occupant.folder.join(crate::inspection::TRUST)).filter(|trust| trust.is_dir());
         occupant
             .volumes
@@ -325,7 +363,7 @@ impl Sandboxes {
             .chain(&occupant.tool)
             .cloned()
             .chain(bundle)
-            .chain(secrets)
+            .chain(occupant.secrets())
             .chain(trust)
             .collect()
     }
@@ -417,6 +455,7 @@ fn machine(vm: &VmConfig, occupant: &SandboxSpec, agent_program: PathBuf) -> Mac
         address: occupant.address,
         stop_signal: occupant.stop_signal,
         volumes: occupant.volumes.clone(),
+        image: occupant.image.clone(),
         agent_program,
     }
 }
@@ -512,6 +551,8 @@ mod tests {
                 is_udp: false,
                 address: None,
                 stop_signal: 15,
+                has_vm: false,
+                image: None,
             };
             occupant.named().iter().map(|path| path.display().to_string()).collect::<Vec<_>>()
         };

@@ -2,6 +2,7 @@
 
 use crate::container;
 use crate::process::SavedProcess;
+use crate::runtime_class::RuntimeClass;
 use crate::supervisor::{Exit, Sleep};
 use atoll_model::build::BuildOrder;
 use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, Protocol, ServiceSpec};
@@ -97,6 +98,9 @@ pub(crate) struct InstanceRecord {
     /// The folders that it has of its service's volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes: Option<ObjectId>,
+    /// The other service's volumes that its program has mounted last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_volumes: Option<ObjectId>,
     /// Whether its volumes have no data yet, so that the host may create them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_volumes: bool,
@@ -123,12 +127,25 @@ pub(crate) struct InstanceRecord {
     pub volume_warning: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_warning: Option<String>,
-    /// What separates its program from others: `sandbox`, `container`, or nothing.
+    /// The name of its [`RuntimeClass`], if its program was started with a sandbox.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub separated: String,
 }
 
 impl InstanceRecord {
+    /// The class with which its program was started. The host's configuration may have changed since.
+    pub(crate) fn runtime_class(&self) -> RuntimeClass {
+        let saved = [RuntimeClass::Sandbox, RuntimeClass::MicroVm]
+            .into_iter()
+            .find(|class| class.name() == self.separated);
+        RuntimeClass::of(&self.spec, saved.unwrap_or(RuntimeClass::Process))
+    }
+
+    /// The process below which the app's processes run. A container's shim is not one of them.
+    pub(crate) fn root_process(&self) -> Option<&SavedProcess> {
+        if self.runtime_class() == RuntimeClass::Container { &self.container } else { &self.program }.as_ref()
+    }
+
     /// See [`atoll_model::InstanceSelector::hostname`].
     pub(crate) fn hostname(&self) -> String {
         self.volumes.as_ref().map_or_else(|| self.instance.to_string(), ToString::to_string)
@@ -175,6 +192,7 @@ impl InstanceRecord {
             build: None,
             sleep: Sleep::default(),
             volumes: None,
+            shared_volumes: None,
             has_new_volumes: false,
             takes_over: false,
             last_kill: None,

@@ -96,6 +96,10 @@ impl Isolation {
     }
 }
 
+fn in_session(launcher: PathBuf) -> impl FnOnce(&Command) -> Command {
+    move |command| crate::program::launched(command, &launcher, &["session"])
+}
+
 impl fmt::Debug for ExecContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The environment has secrets.
@@ -143,7 +147,12 @@ impl Streams {
         instance: ExecContext,
         run: Vec<String>,
     ) -> Result<command::RunningCommand, String> {
-        command::start(instance, RunCommand { run, ..RunCommand::default() }, self.launcher.clone()).await
+        command::start(
+            instance,
+            RunCommand { run, ..RunCommand::default() },
+            in_session(self.launcher.clone()),
+        )
+        .await
     }
 
     /// Calls control with a stream that leads to no instance.
@@ -161,7 +170,7 @@ impl Streams {
         let (id, ticket) = (question.instance, question.ticket);
         let end = match question.to {
             Some(To::Command(command)) => StreamEnd::Command(Box::new(
-                command::start(instance.surroundings, command, self.launcher).await?,
+                command::start(instance.surroundings, command, in_session(self.launcher)).await?,
             )),
             Some(To::Port(_)) if !instance.protocol.accepts_connections() => {
                 return Err("the service accepts no connections".to_owned());

@@ -162,7 +162,7 @@ pub(crate) struct Supervisor {
     handover: Handover,
     hold: HoldTimes,
     liveness: Liveness,
-    /// Whether the program ended to sleep: its next start is no restart.
+    /// Whether the program ended to sleep or to pause: its next start is no restart.
     rested: bool,
     /// The last start whose program was healthy, or is known not to be.
     judged: u32,
@@ -375,6 +375,10 @@ impl Supervisor {
                     self.stop_program(now, actions);
                 }
             }
+            Event::Pause(cause) => {
+                self.rested |= matches!(self.program, Program::Running(_));
+                self.take(now, Event::Restart(cause), actions);
+            }
             Event::SidecarStarted { pid } => self.sidecar.started(now, pid),
             Event::SidecarStartFailed(why) | Event::SidecarExited(why) => self.sidecar.ended(now, why),
             Event::SidecarStatus { address, drained, listens, demand } => {
@@ -396,7 +400,7 @@ impl Supervisor {
             Program::Running(running) => running.health.healthy_for(now) >= SETTLED_MS,
             Program::Stopping { .. } => {
                 // The exit was requested, so it is reported only for a program that hung.
-                if self.liveness.cause.take().is_some() {
+                if self.liveness.cause.take().is_some() && !self.rested {
                     self.last_exit = Some(exit);
                 }
                 self.exits_in_row = 0;

@@ -1,15 +1,17 @@
 //! Runs inside a microVM, as the service's user: starts the program, and the commands of `exec`, checks and backups. So
 //! only the guest's kernel writes the volumes, and none of the service's code runs on the host's.
 
+use crate::container::oci_process::OciUser;
 use crate::ports::AGENT_PORT;
-use crate::process::Process;
+use crate::process::{ExitInfo, Process};
 use crate::program::start_fault;
 use crate::sandbox::vm::transport::{self, AgentConfig, ExecRequest};
-use crate::sandbox::vm::{block_on, exit_code, from_inside};
+use crate::sandbox::vm::{GUEST_BUSYBOX, block_on, exit_code, export, from_inside};
 use crate::streams::{ExecContext, Isolation, command};
 use atoll_streams::{Channel, CommandExit, Frame};
 use atoll_wire::node::{RunCommand, Terminal};
-use rustix::process::Signal;
+use rustix::process::{Gid, Pid, Signal, Uid, chdir, chroot, kill_process};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -36,7 +38,26 @@ const NOT_STARTED: i32 = 127;
 pub fn run(file: &Path) -> io::Result<u8> {
     let config: AgentConfig = serde_json::from_slice(&std::fs::read(file)?)?;
     std::fs::remove_file(file)?;
+    config.image_user.iter().try_for_each(enter_image)?;
     block_on(supervise(Arc::new(config)))
+}
+
+/// Makes the image the root of this process, which has loaded its libraries and still has a single thread.
+fn enter_image(user: &OciUser) -> io::Result<()> {
+    let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
+    chroot(export::IMAGE).and_then(|()| chdir("/"))?;
+    set_thread_groups(&Vec::from_iter(user.additional_gids.iter().copied().map(Gid::from_raw)))?;
+    set_thread_res_gid(gid, gid, gid)?;
+    Ok(set_thread_res_uid(uid, uid, uid)?)
+}
+
+/// Gives a command the terminal on its standard input. An image lacks the libraries for this program's own launcher.
+fn in_session(command: &Command) -> Command {
+    let mut session = Command::new(GUEST_BUSYBOX);
+    session.args(["setsid", "-c"]).arg(command.get_program()).args(command.get_args());
+    session.env_clear().envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    session.current_dir(command.get_current_dir().unwrap_or_else(|| Path::new("/")));
+    session
 }
 
 async fn supervise(config: Arc<AgentConfig>) -> io::Result<u8> {
@@ -52,11 +73,20 @@ async fn supervise(config: Arc<AgentConfig>) -> io::Result<u8> {
     let exit = tokio::select! {
         exit = process.ended() => exit,
         _ = stop.recv() => {
-            process.signal(Signal::from_named_raw(config.stop_signal).unwrap_or(Signal::TERM));
-            process.ended_by(Some(Instant::now() + STOP_TIMEOUT)).await
+            let signal = Signal::from_named_raw(config.stop_signal).unwrap_or(Signal::TERM);
+            stop_program(&mut process, signal, config.image_user.is_some()).await
         }
     };
     Ok(exit_code(exit.status, exit.signal))
+}
+
+/// As under a container engine, only the first process of an image gets the signal.
+async fn stop_program(process: &mut Process, signal: Signal, is_image: bool) -> ExitInfo {
+    match Pid::from_raw(process.pid().cast_signed()).filter(|_| is_image) {
+        Some(pid) => drop(kill_process(pid, signal)),
+        None => process.signal(signal),
+    }
+    process.ended_by((!is_image).then(|| Instant::now() + STOP_TIMEOUT)).await
 }
 
 async fn accept(listener: TcpListener, config: Arc<AgentConfig>) {
@@ -94,7 +124,7 @@ async fn serve(connection: TcpStream, config: &AgentConfig) -> Option<()> {
         environment: config.environment.clone(),
         enclosure: Isolation::None,
     };
-    match command::start(context, params, "/proc/self/exe".into()).await {
+    match command::start(context, params, in_session).await {
         Ok(command) => command.serve((sender, receiver)).await,
         Err(cause) => {
             sender
@@ -121,6 +151,7 @@ mod tests {
             command: Vec::new(),
             environment: [("CODE".to_owned(), "7".to_owned())].into(),
             folder: "/".into(),
+            image_user: None,
             stop_signal: 0,
             calls: Vec::new(),
         };

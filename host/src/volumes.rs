@@ -1,4 +1,5 @@
-//! The folders of instances that stay on the host when the instance is replaced. One instance uses them at a time.
+//! The folders of instances that stay on the host when the instance is replaced. One instance has them at a time, and
+//! may [share](sharing) them.
 //!
 //! Each set of volumes has an identity on disk. Only a set that control calls new is created: any other that lacks its
 //! identity has lost its data, and is neither given to a program nor backed up.
@@ -8,6 +9,7 @@ mod emptiness;
 pub(crate) mod generation;
 mod identity;
 pub(crate) mod images;
+pub(crate) mod sharing;
 pub(crate) mod size;
 
 pub(crate) use identity::Identity;
@@ -113,6 +115,7 @@ pub(crate) struct Volumes {
     reserved: Mutex<HashMap<InstanceId, VolumeLock>>,
     /// Changes when a move lets programs use a copy, or forbids it.
     pub(crate) custody_changes: watch::Sender<()>,
+    pub(crate) sharing: sharing::VolumeSharing,
 }
 
 /// Keeps a set for one instance until it is dropped.
@@ -131,6 +134,7 @@ impl Volumes {
             locks: Mutex::default(),
             reserved: Mutex::default(),
             custody_changes: watch::Sender::default(),
+            sharing: sharing::VolumeSharing::default(),
         }
     }
 
@@ -287,9 +291,9 @@ impl Volumes {
         let begun = Instant::now();
         let _held = loop {
             match self.lock_of(set).try_lock_owned() {
-                Ok(held) => break held,
-                Err(_) if begun.elapsed() < patience => std::thread::sleep(LOOK_EVERY),
-                Err(_) => return Err("an instance uses it".to_owned()),
+                Ok(held) if self.sharing.revoke(set) => break held,
+                _ if begun.elapsed() < patience => std::thread::sleep(LOOK_EVERY),
+                _ => return Err("an instance uses it".to_owned()),
             }
         };
         let folder = self.folder_of(set);

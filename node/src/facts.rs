@@ -6,7 +6,6 @@ use crate::reload::LiveConfig;
 use crate::roles::{Component, Roles, Status};
 use atoll_anycast::Announcement;
 use atoll_gossip::{Gossip, IdentityConflict, Scope};
-use atoll_host::ProbeResult;
 use atoll_identity::Identity;
 use atoll_model::{Kind, Role};
 use atoll_process::Drain;
@@ -14,8 +13,7 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::node::HostNetwork;
 use atoll_wire::node::host_network::Mode;
 use atoll_wire::record::{
-    AnycastAddress, ApplyError, ControlFacts, Dispute, EdgeNetwork, HostEgress, HostFeatures, NodeFacts,
-    anycast_address,
+    AnycastAddress, ApplyError, ControlFacts, Dispute, EdgeNetwork, HostEgress, NodeFacts, anycast_address,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -92,14 +90,7 @@ pub(crate) async fn run(
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
             facts.host_capacity = capacity.as_ref().and_then(|capacity| *capacity.borrow());
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
-            facts.host_features = roles.host().map(|host| host.image_support()).map(|images| HostFeatures {
-                container_engine: images.containers == ProbeResult::Passed,
-                volume_moves: true,
-                builds: started_with.host.builds.enabled,
-                image_builds: images.builds == ProbeResult::Passed,
-                probes_builder: images.builds == ProbeResult::Pending,
-                probes_engine: images.containers == ProbeResult::Pending,
-            });
+            facts.host_features = roles.host().map(|host| host.features(started_with.host.builds.enabled));
             facts.relays = roles.edge().map(atoll_edge::Inspector::relays).unwrap_or_default();
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {

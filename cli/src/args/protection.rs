@@ -116,4 +116,7 @@ pub(crate) struct QuotaArgs {
     /// The `size` of new volumes that are deployed without one
     #[arg(long, value_name = "SIZE")]
     pub default_volume_size: Option<String>,
+    /// Whether each service and build gets a microVM, from its next deploy on
+    #[arg(long, value_name = "BOOL", value_parser = ["true", "false"])]
+    pub require_microvms: Option<String>,
 }

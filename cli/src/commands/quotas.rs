@@ -14,7 +14,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 /// Each quota's flag, and its name in the API.
-const QUOTAS: [(&str, &str); 14] = [
+const QUOTAS: [(&str, &str); 15] = [
     ("apps", "apps"),
     ("instances", "instances"),
     ("domains", "domains"),
@@ -29,6 +29,7 @@ const QUOTAS: [(&str, &str); 14] = [
     ("default-cpu", "default_cpu_millis"),
     ("default-disk", "default_disk_bytes"),
     ("default-volume-size", "default_volume_bytes"),
+    ("require-microvms", "require_microvms"),
 ];
 
 pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
@@ -47,6 +48,7 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         args.default_cpu,
         args.default_disk,
         args.default_volume_size,
+        args.require_microvms,
     ]);
     let changes =
         given.filter_map(|((flag, key), text)| Some(read(flag, &text?).map(|value| (key.to_owned(), value))));
@@ -67,6 +69,12 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
     match global.output {
         Format::Json => out::json(&view),
         Format::Table => table(&view, &QUOTAS),
+    }
+    if let Some(services) = view["outside_microvms"].as_array().filter(|services| !services.is_empty()) {
+        let names = Vec::from_iter(services.iter().map(out::cell)).join(", ");
+        out::note(&format!(
+            "warning: these services and their jobs get no microVM until their next deploy: {names}"
+        ));
     }
     Ok(())
 }
@@ -115,6 +123,7 @@ fn read(flag: &str, text: &str) -> Outcome<Value> {
             .filter(|cpus| (0.0..1e6).contains(cpus))
             .map(|cpus| json!((cpus * 1e3).round() as u64))
             .ok_or_else(|| "expected a number of processors, such as 0.5, or `none`".to_owned()),
+        "require-microvms" => Ok(json!(text == "true")),
         "requests" => text.parse::<Rate>().map(|rate| json!(rate)),
         _ => {
             text.parse::<u64>().map(Value::from).map_err(|_| "expected a whole number, or `none`".to_owned())

@@ -118,7 +118,12 @@ fn separation(status: &AppStatus) -> Option<&'static str> {
         );
     }
     if has("vm") {
-        return Some("each instance has a virtual machine of its own");
+        return Some(match has("sandbox") || has("container") {
+            true => {
+                "only some instances have a virtual machine of their own; `-o json` has `separated` for each"
+            }
+            false => "each instance has a virtual machine of its own",
+        });
     }
     if has("sandbox") {
         return Some(

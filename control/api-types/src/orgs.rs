@@ -102,6 +102,9 @@ pub struct Quotas {
     /// The size of the oldest backup of all volumes, and what later ones have added. Beyond it, backups fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_bytes: Option<u64>,
+    /// Whether each service that is deployed gets `microvm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_microvms: bool,
 }
 
 /// An organization's quotas.
@@ -113,6 +116,8 @@ pub struct QuotaView {
     /// What holds, with the defaults.
     pub quotas: Quotas,
     pub used: QuotaUsage,
+    /// With `require_microvms`, the services that were deployed before that, as `APP/SERVICE`.
+    pub outside_microvms: Vec<String>,
 }
 
 /// What counts against the quotas.

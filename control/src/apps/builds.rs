@@ -2,9 +2,9 @@
 
 use super::jobs;
 use super::secret_values::missing;
-use crate::scheduler::{Load, Requirements, Runtime, Scheduler, Workload};
+use crate::scheduler::{Load, Requirements, Runtime, RuntimeNeed, Scheduler, Workload};
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Job, JobBuild, Org, Secret};
+use crate::state::store::objects::{App, Job, JobBuild, Org, OrgQuotas, Secret};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::{NodeSeen, World};
 use atoll_api_types::builds::BuildRequest;
@@ -67,6 +67,7 @@ pub(crate) fn describe(
         key,
         source: request.source.clone(),
         order,
+        microvm: store.get::<OrgQuotas>(org.as_str()).is_some_and(|stored| stored.quotas.require_microvms),
         result: None,
     })
 }
@@ -150,8 +151,12 @@ fn hosts_in<'a>(
     world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && regions.contains(&seen.region))
 }
 
-const fn requirements(build: &JobBuild) -> Requirements {
-    Requirements::new(if build.order.recipe.makes_image { Runtime::ImageBuild } else { Runtime::Build })
+fn requirements(build: &JobBuild) -> Requirements {
+    let runtime = if build.order.recipe.makes_image { Runtime::ImageBuild } else { Runtime::Build };
+    Requirements {
+        needs: Vec::from_iter(build.microvm.then_some(RuntimeNeed::ProgramVm)),
+        ..Requirements::new(runtime)
+    }
 }
 
 fn has_builder(world: &World, regions: &[RegionName], build: &JobBuild) -> bool {
@@ -165,11 +170,15 @@ fn awaits_probe(host: &NodeSeen, build: &JobBuild) -> bool {
 
 /// Why none of the regions' hosts can run the build. `None` also if there are no hosts now.
 pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) -> Option<&'static str> {
+    if build.microvm && build.order.recipe.makes_image {
+        return Some("the organization must use microVMs, and hosts build no Dockerfiles in those");
+    }
     hosts_in(world, regions).next()?;
     let why = match build.order.recipe.makes_image {
         true => {
             "no host builds images: `atoll setup` without --no-containers installs what that takes, and an operator's `atoll doctor` says what fails"
         }
+        false if build.microvm => "the organization must use microVMs, and no host runs builds in those",
         false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
     };
     (!has_builder(world, regions, build)).then_some(why)

@@ -5,7 +5,9 @@ use super::effective_regions::{self, InstanceCounts};
 use super::fault::Fault;
 use super::rejection::DeployRejection;
 use super::volume_order;
-use crate::scheduler::{Assignment, Load, Requirements, Reservation, Runtime, Scheduler, Sibling, Workload};
+use crate::scheduler::{
+    Assignment, Load, Requirements, Reservation, Runtime, RuntimeNeed, Scheduler, Sibling, Workload,
+};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Revision, Service};
@@ -27,6 +29,8 @@ struct Demand {
     /// Whether it has only jobs, which reserve nothing.
     is_transient: bool,
     has_volumes: bool,
+    /// The service with whose volumes its instances stay.
+    volume_owner: ClusterName,
 }
 
 impl Demand {
@@ -49,7 +53,8 @@ impl Demand {
             requirements,
             counts,
             is_transient,
-            has_volumes: !spec.volumes.is_empty(),
+            has_volumes: spec.mounted_volumes().next().is_some(),
+            volume_owner: spec.volume_owner(cluster),
         }
     }
 
@@ -96,6 +101,7 @@ impl Demand {
 /// Instances for which no host qualifies, or none has room.
 struct Shortfall {
     has_host: bool,
+    unmet_need: Option<RuntimeNeed>,
     message: String,
 }
 
@@ -164,7 +170,9 @@ fn check(
     let mut changes = Vec::from_iter(demands.map(|demand| (Demand::current(store, &demand.cluster), demand)));
     changes.retain(|(before, after)| before.as_ref() != Some(after));
     let asks = |demand: &Demand| {
-        demand.requirements.reservation != Reservation::INSTANCE || demand.requirements.selector.is_some()
+        demand.requirements.reservation != Reservation::INSTANCE
+            || demand.requirements.selector.is_some()
+            || !demand.requirements.needs.is_empty()
     };
     if !changes.iter().any(|(_, demand)| asks(demand)) {
         return Ok(Vec::new());
@@ -180,15 +188,19 @@ fn check(
     let defaults: PlatformDefaults = store.get(PlatformDefaults::TAIL).unwrap_or_default();
     let (mut faults, mut warnings) = (Vec::new(), Vec::new());
     for (growth, before, demand, region) in trials {
-        let Some(Shortfall { has_host, message }) =
+        let Some(Shortfall { has_host, unmet_need, message }) =
             try_region(store, (world, &mut load), (demand, growth), region)
         else {
             continue;
         };
         let grows = growth != Reservation::default();
-        let (is_refused, key) = match has_host {
-            true => (grows && defaults.enforce_capacity, "resources"),
-            false => (
+        let (is_refused, key) = match (has_host, unmet_need) {
+            (true, _) => (grows && defaults.enforce_capacity, "resources"),
+            (false, Some(need)) => {
+                let is_new = before.as_ref().is_none_or(|before| !before.requirements.needs.contains(&need));
+                (grows || is_new || demand.selects_anew(before.as_ref()), need.key())
+            }
+            (false, None) => (
                 demand.selects_anew(before.as_ref()) || (grows && demand.requirements.selector.is_some()),
                 "host_selector",
             ),
@@ -232,14 +244,14 @@ fn try_region(
     (demand, growth): (&Demand, Reservation),
     region: &RegionName,
 ) -> Option<Shortfall> {
-    let Demand { cluster, requirements, counts, is_transient, has_volumes } = demand;
+    let Demand { cluster, requirements, counts, is_transient, has_volumes, volume_owner } = demand;
     let (reservation, requirements) =
         (requirements.reservation, &Requirements { reservation: growth, ..requirements.clone() });
-    let volumes = volume_order::sorted(store, cluster);
+    let volumes = volume_order::sorted(store, volume_owner);
     let mut volumes = volumes.iter().filter(|set| set.region == *region && *has_volumes);
     let (count, mut siblings, mut shortfall) = (counts[region], Vec::new(), None);
     for number in 1..=count {
-        let set = volumes.next();
+        let set = if requirements.shares_volumes { volumes.clone().next() } else { volumes.next() };
         let is_candidate = |name: &NodeName, node: &NodeSeen| {
             node.region == *region && set.is_none_or(|set| set.host == *name)
         };
@@ -264,14 +276,18 @@ fn try_region(
                      ask the operator for a host"
                 ),
             };
-            shortfall = Some(Shortfall { has_host: assignment.is_some(), message });
+            shortfall = Some(Shortfall {
+                has_host: assignment.is_some(),
+                unmet_need: rejections.unmet_need(),
+                message,
+            });
         }
         if let Some(Assignment { host, .. }) = assignment.filter(|_| !is_transient) {
             load.add(cluster, host, reservation);
             siblings.push(Sibling { host, replaced: None });
         }
         // Further instances would fare the same. So the hosts' room bounds the work, whatever the request asks for.
-        if set.is_none() && (!fits || *is_transient) {
+        if (set.is_none() || requirements.shares_volumes) && (!fits || *is_transient) {
             break;
         }
     }
@@ -303,6 +319,7 @@ mod tests {
         let region: RegionName = "ams".parse().unwrap();
         let demand = |(count, memory_bytes, cpu_millis)| Demand {
             cluster: "acme/shop/web".parse().unwrap(),
+            volume_owner: "acme/shop/web".parse().unwrap(),
             requirements: Requirements {
                 reservation: Reservation { memory_bytes, cpu_millis, ..Reservation::INSTANCE },
                 ..Requirements::new(Runtime::Program)

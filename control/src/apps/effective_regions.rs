@@ -15,7 +15,7 @@ pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) 
     let is_suspended = super::suspension::is_suspended(store, &service.cluster.org);
     let count = |region| if is_suspended { 0 } else { service.wanted(region, spec) };
     let counts = spec.regions.keys().map(|region| (region.clone(), count(region))).collect();
-    relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
+    relocate(counts, &service.region_map, spec, &usable_volumes(store, &spec.volume_owner(&service.cluster)))
 }
 
 /// The manifest's region for which instances and new volumes in `region` stand, if that is another one.
@@ -25,7 +25,8 @@ pub(super) fn home_of(
     spec: &ServiceSpec,
     region: &RegionName,
 ) -> Option<RegionName> {
-    let substitutes = substitutes(&service.region_map, spec, &usable_volumes(store, service));
+    let substitutes =
+        substitutes(&service.region_map, spec, &usable_volumes(store, &spec.volume_owner(&service.cluster)));
     substitutes.into_iter().find(|(_, substitute)| substitute == region).map(|(home, _)| home)
 }
 
@@ -61,8 +62,8 @@ pub(super) fn rehome_volumes(
     Ok(())
 }
 
-fn usable_volumes(store: &Change<'_>, service: &Service) -> Vec<VolumeSet> {
-    store.list(&format!("{}/", service.cluster)).into_iter().filter(VolumeSet::is_usable).collect()
+fn usable_volumes(store: &Change<'_>, cluster: &ClusterName) -> Vec<VolumeSet> {
+    store.list(&format!("{cluster}/")).into_iter().filter(VolumeSet::is_usable).collect()
 }
 
 /// Moves the counts of the manifest's regions to those that stand in for them.
@@ -85,7 +86,7 @@ pub(crate) fn relocate(
 /// A service with volumes follows those. The map applies only between two regions that have none of them, so that no
 /// instance starts empty while its data is elsewhere.
 fn substitutes(map: &RegionMap, spec: &ServiceSpec, volumes: &[VolumeSet]) -> RegionMap {
-    if spec.volumes.is_empty() {
+    if spec.mounted_volumes().next().is_none() {
         return map.clone();
     }
     let is_empty =

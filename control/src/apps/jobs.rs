@@ -177,6 +177,7 @@ fn spec_of_build(build: &JobBuild) -> ServiceSpec {
         protocol: Protocol::None,
         bundle: Some(build.source.clone()),
         built: Some(BuiltFiles::default()),
+        microvm: build.microvm,
         secrets: build.order.recipe.secrets.iter().map(variable).collect(),
         ..ServiceSpec::default()
     }
@@ -204,6 +205,9 @@ fn spec_of(job: &Job, of: &ServiceSpec) -> ServiceSpec {
         public: false,
         checks: Vec::new(),
         labels: BTreeMap::new(),
+        // It may run on any host, and gets empty volumes there.
+        volumes: of.mounted_volumes().collect(),
+        shared_volumes: Vec::new(),
         // It has no requests to finish.
         drain_ms: 0,
         ..of.clone()

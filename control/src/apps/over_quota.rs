@@ -37,6 +37,15 @@ pub(crate) enum OverQuota {
         used = format_size(*used)
     )]
     Backups { org: String, most: u64, used: u64 },
+    #[error(
+        "the organization must use microVMs, which need `network_identity`, and `{service}` lacks that: `atoll convert` \
+         changes the file to `manifest = 2`"
+    )]
+    NoNetworkIdentity { service: String },
+    #[error(
+        "the organization must use microVMs, and this would start a revision without one: deploy its source again"
+    )]
+    OutsideMicroVms,
 }
 
 /// An amount, as the flag of its quota takes it.

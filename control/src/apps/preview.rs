@@ -30,8 +30,11 @@ pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
     let CompiledApp { app, mut services, hosts, generated_secrets } = app;
     // Reports and clean-ups would run twice.
     services.retain(|_, spec| spec.schedule.is_none());
-    for spec in services.values_mut() {
-        if spec.protocol == Protocol::None {
+    let shared = services.values().flat_map(|spec| &spec.shared_volumes);
+    let volume_owners = Vec::from_iter(shared.map(|shared| shared.from.clone()));
+    for (name, spec) in &mut services {
+        // No request would wake these for the work that depends on them.
+        if spec.protocol == Protocol::None || volume_owners.contains(name) {
             spec.regions
                 .values_mut()
                 .for_each(|scale| *scale = Scale { min: scale.min.min(1), max: scale.max.min(1) });

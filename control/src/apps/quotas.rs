@@ -103,6 +103,11 @@ pub(crate) fn check_deploy(
         })
         .map_err(|_| OverQuota::Unlimited { org: org.to_string(), what })?;
     }
+    if let Some((service, _)) = specs.iter().find(|(_, spec)| spec.microvm && !spec.network_identity) {
+        return Err(OverQuota::NoNetworkIdentity { service: service.to_string() });
+    }
+    check(org.as_str(), "microVMs", quotas.require_microvms.then_some(0), || usage(&outside_microvms))
+        .map_err(|_| OverQuota::OutsideMicroVms)?;
     check(org.as_str(), "volumes", quotas.volume_bytes.map(|_| 0), || usage(&volumes::count_unsized))
         .map_err(|_| OverQuota::UnsizedVolume { org: org.to_string() })?;
     quotas.volume_bytes.map_or(Ok(()), |most| volumes::check_deploy(change, (org, app), specs, most))
@@ -126,10 +131,12 @@ pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQ
     check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|limits| limits.cpu_millis.map(u64::from)))
 }
 
-/// Gives the organization's default `resources` to the services that have none. Returns a warning for each.
+/// Gives the organization's default `resources` to the services that have none, and `microvm` if it must use those.
+/// Returns a warning for each default.
 pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, spec) in specs.iter_mut().filter(|(_, spec)| most_programs(spec) > 0) {
+        spec.microvm |= quotas.require_microvms;
         let has_disk = spec.image.is_none() || spec.container.is_writable();
         let applied = [
             ("memory", fill(&mut spec.resources.memory_bytes, quotas.default_memory_bytes)),
@@ -198,6 +205,10 @@ pub(crate) fn memory(spec: &ServiceSpec) -> u64 {
 
 pub(crate) fn cpu(spec: &ServiceSpec) -> u64 {
     most_programs(spec).saturating_mul(spec.resources.cpu_millis.map_or(0, u64::from))
+}
+
+pub(crate) fn outside_microvms(spec: &ServiceSpec) -> u64 {
+    if spec.microvm { 0 } else { most_programs(spec) }
 }
 
 /// A service without instances still runs jobs.

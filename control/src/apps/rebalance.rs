@@ -86,5 +86,5 @@ fn movable_spec(store: &Change<'_>, service: &Service) -> Option<ServiceSpec> {
         && service.release.is_none()
         && service.kept.is_empty();
     let spec = store.get::<Revision>(RevisionKey(&service.cluster, service.target.as_ref()?))?.spec;
-    (is_at_rest && spec.volumes.is_empty() && !fencing::stops_first(&spec)).then_some(spec)
+    (is_at_rest && spec.mounted_volumes().next().is_none() && !fencing::stops_first(&spec)).then_some(spec)
 }

@@ -8,6 +8,7 @@ mod ineffective;
 mod listeners;
 mod protection;
 mod routes;
+mod shared_volumes;
 mod templates;
 
 pub(crate) use ineffective::{ineffective_settings, unused_hosts};
@@ -52,6 +53,7 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
         }
     }
     images::check_calls(app, &mut faults);
+    shared_volumes::check(app, &mut faults);
     hosts::check(&app.hosts, &mut faults);
     routes::check(app, &mut faults);
     protection::check(app, &mut faults);

@@ -1,6 +1,7 @@
 //! Says whether a host can run some work, and why not.
 
 use super::load::Reservation;
+use super::runtime_needs::RuntimeNeed;
 use crate::state::world::{NodeSeen, World};
 use atoll_model::size::format_size;
 use atoll_model::spec::keys;
@@ -20,6 +21,9 @@ pub(crate) struct Requirements {
     pub selector: Option<Selector>,
     /// The host features that its settings need. A host of an earlier version may have joined since the deploy.
     pub features: Vec<Feature>,
+    pub needs: Vec<RuntimeNeed>,
+    /// Whether its instances go to the host of another service's volumes, so that there is nothing to choose.
+    pub shares_volumes: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +49,8 @@ pub(crate) enum Rejection {
     NoEngine,
     #[error("runs no such builds")]
     NoBuilder,
+    #[error(transparent)]
+    Runtime(RuntimeNeed),
     #[error("has {} of memory left, not {}", format_size(*free), format_size(*wanted))]
     Memory { free: u64, wanted: u64 },
     #[error("has {} CPUs, not {}", total / 1_000, *wanted as f64 / 1e3)]
@@ -60,6 +66,11 @@ pub(crate) enum Rejection {
 pub(crate) struct Rejections(pub Vec<(NodeName, Rejection)>);
 
 impl Rejections {
+    /// The first setting that a host's runtime can't carry out.
+    pub(crate) fn unmet_need(&self) -> Option<RuntimeNeed> {
+        self.0.iter().find_map(|(_, why)| if let Rejection::Runtime(need) = why { Some(*need) } else { None })
+    }
+
     /// Adds the region's hosts that no scheduler considers.
     pub(crate) fn add_unavailable(&mut self, world: &World, region: &RegionName) {
         let hosts = world.nodes.iter().filter(|(_, node)| {
@@ -85,7 +96,14 @@ impl fmt::Display for Rejections {
 
 impl Requirements {
     pub(crate) const fn new(runtime: Runtime) -> Self {
-        Self { runtime, reservation: Reservation::INSTANCE, selector: None, features: Vec::new() }
+        Self {
+            runtime,
+            reservation: Reservation::INSTANCE,
+            selector: None,
+            features: Vec::new(),
+            needs: Vec::new(),
+            shares_volumes: false,
+        }
     }
 
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
@@ -96,6 +114,8 @@ impl Requirements {
             reservation: Reservation::of(spec),
             selector: spec.host_selector.clone(),
             features: of_hosts.map(|need| need.feature).collect(),
+            needs: RuntimeNeed::of(spec),
+            shares_volumes: !spec.shared_volumes.is_empty(),
         }
     }
 
@@ -118,6 +138,9 @@ impl Requirements {
         }
         if let Some(feature) = self.features.iter().find(|feature| !node.facts.has(**feature)) {
             return Err(Rejection::Feature(feature.0));
+        }
+        if let Some(need) = self.needs.iter().find(|need| !need.is_met_by(&node.facts)) {
+            return Err(Rejection::Runtime(*need));
         }
         let features = || node.facts.host_features.unwrap_or_default();
         match self.runtime {

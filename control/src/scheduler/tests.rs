@@ -1,7 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use atoll_model::Role;
+use atoll_model::{Image, Resources, Role, ServiceSpec};
+use atoll_wire::record::{HostEgress, HostFeatures};
 use proptest::prelude::*;
 
 /// Hosts `h0`, `h1` and so on, each with its GiB of memory and its zone.
@@ -85,6 +86,37 @@ fn each_host_has_its_reason() {
         scheduler(&world).rejections(&requirements).to_string(),
         "h0 has 1 GiB of memory left, not 2 GiB; h1 does not match `host_selector`; h2 has 2 CPUs, not 2.5"
     );
+}
+
+#[test]
+fn a_host_gets_only_what_its_runtime_can_carry_out() {
+    let mut world = world(&[(8, ""); 3]);
+    let none = HostFeatures { container_engine: true, ..HostFeatures::default() };
+    let features = [
+        HostFeatures { lacks_limits: true, ..none },
+        HostFeatures { program_vms: true, ..none },
+        HostFeatures { program_vms: true, image_vms: true, ..none },
+    ];
+    for (node, features) in world.nodes.values_mut().zip(features) {
+        node.facts.host_features = Some(features);
+        node.facts.host_egress =
+            Some(HostEgress { shared_network: !features.program_vms, follows_default: false });
+    }
+    let (plain, image) = (ServiceSpec::default, || Some(Image::default()));
+    let resources = Resources { memory_bytes: Some(1 << 30), ..Resources::default() };
+    for (spec, expected) in [
+        (ServiceSpec { resources, image: image(), ..plain() }, "h0 h1 h2"),
+        (ServiceSpec { resources, ..plain() }, "h1 h2"),
+        (ServiceSpec { port: Some(80), ..plain() }, "h1 h2"),
+        (ServiceSpec { microvm: true, ..plain() }, "h1 h2"),
+        (ServiceSpec { microvm: true, image: image(), ..plain() }, "h2"),
+    ] {
+        let hosts = world
+            .nodes
+            .iter()
+            .filter(|(name, node)| Requirements::of(&spec).check(&world, name, node).is_ok());
+        assert_eq!(Vec::from_iter(hosts.map(|(name, _)| name.as_str())).join(" "), expected, "{spec:?}");
+    }
 }
 
 proptest! {

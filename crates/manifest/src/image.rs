@@ -3,8 +3,9 @@
 use super::error::Problems;
 use super::section::Section;
 use crate::keys;
+use atoll_model::SharedVolume;
 use atoll_model::image::{Image, Resources, Volume};
-use atoll_model::names::{SecretName, VolumeName};
+use atoll_model::names::{SecretName, ServiceName, VolumeName};
 use atoll_model::size::parse_size;
 use std::ops::Range;
 use toml::de::DeValue;
@@ -131,15 +132,18 @@ fn read_cpu(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<u32>
     millis
 }
 
-/// Reads the folders that outlive an instance.
-pub(super) fn read_volumes(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Vec<Volume> {
+/// Reads the folders that outlive an instance. Returns all that the service mounts, and those of them that have `from`.
+pub(super) fn read_volumes(
+    service: &Section<'_, '_>,
+    problems: &mut Problems<'_>,
+) -> (Vec<Volume>, Vec<SharedVolume>) {
     let tables = service.tables("volume", problems);
     if tables.len() > Volume::COUNT_MAX {
         let what = format!("a service has at most {} volumes", Volume::COUNT_MAX);
         problems.add(service.span(), &service.path_of("volume"), what);
-        return Vec::new();
+        return Default::default();
     }
-    let mut volumes: Vec<Volume> = Vec::new();
+    let (mut volumes, mut shared) = (Vec::<Volume>::new(), Vec::new());
     for table in &tables {
         table.check_keys(keys::service::VOLUME.names, problems);
         if table.get("name").is_none() {
@@ -172,9 +176,32 @@ pub(super) fn read_volumes(service: &Section<'_, '_>, problems: &mut Problems<'_
                 .and_then(|bytes| Volume::size_fault(bytes).map_or(Ok(bytes), |what| Err(what.to_owned())));
             size.map_err(|what| problems.add(at, &table.path_of("size"), what)).ok()
         });
-        volumes.push(Volume { name, path, size_bytes });
+        let volume = Volume { name, path, size_bytes };
+        shared.extend(read_shared(table, &volume, problems));
+        volumes.push(volume);
     }
-    volumes
+    (volumes, shared)
+}
+
+fn read_shared(
+    table: &Section<'_, '_>,
+    volume: &Volume,
+    problems: &mut Problems<'_>,
+) -> Option<SharedVolume> {
+    let (from, read_only) =
+        (table.string("from", problems), table.boolean("read_only", problems).unwrap_or_default());
+    let (key, why) = match from {
+        Some(_) => ("size", "the volume's owner sets its size"),
+        None => ("read_only", "it needs `from`: nothing else could write the volume"),
+    };
+    if let Some(at) = table.span_of(key) {
+        problems.add(at, &table.path_of(key), why);
+    }
+    let (text, at) = from?;
+    let from = text
+        .parse::<ServiceName>()
+        .map_err(|error| problems.add(at, &table.path_of("from"), error.to_string()));
+    Some(SharedVolume { from: from.ok()?, name: volume.name.clone(), path: volume.path.clone(), read_only })
 }
 
 #[cfg(test)]
@@ -231,6 +258,13 @@ mod tests {
             ("image = \"a.b/c\"\n[service.web.resources]\ncpu = \"2\"", "a number of processors"),
             ("image = \"a.b/c\"\n[service.web.resources]\ncpu = 0.0001", "three decimal places"),
             ("image = \"a.b/c\"\n[service.web.resources]\nmemory = \"1KiB\"", "expected 4 MiB to 64 TiB"),
+            ("[[service.web.volume]]\nname = 'a'\nfrom = 'b'\nsize = '1GiB'", "owner sets its size"),
+            ("[[service.web.volume]]\nname = 'a'\nread_only = true", "needs `from`"),
+            ("[[service.web.volume]]\nname = 'a'\nfrom = 'b'\nread_only = true", "only a container"),
+            (
+                "[[service.web.volume]]\nname = 'a'\nfrom = 'b'\n[[service.web.volume]]\nname = 'c'",
+                "same `from`",
+            ),
             ("[[service.web.volume]]\nname = \"a\"\nsize = \"1KiB\"", "at least 1 MiB"),
             ("[[service.web.volume]]\nname = \"a\"\npath = \"/a\"", "only a container sees it elsewhere"),
             ("[[service.web.volume]]\nname = \"a\"\n[[service.web.volume]]\nname = \"a\"", "two volumes `a`"),

@@ -132,6 +132,7 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
         for row in rows(heading).iter().filter(|row| !row.example.starts_with('[')) {
             // `force` asks for a lifetime, a check of tcp has no path, and one that runs a command is of its own kind.
             let place = match row.key {
+                "read_only" if heading.contains("volume") => place.replace('@', "@\nfrom = \"app\""),
                 "force" => place.replace('@', "@\nttl = \"1h\""),
                 "read_your_writes" => place.replace('@', "@\nregion = \"fra\""),
                 "kind" => place.replace("path = \"/\"\n", ""),

@@ -94,7 +94,7 @@ pub(super) fn read(
         None => Some(false),
     };
     let xds = table.boolean("xds", problems).unwrap_or(false);
-    let volumes = image::read_volumes(table, problems);
+    let (volumes, shared_volumes) = image::read_volumes(table, problems);
     let variables =
         |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port, xds, dumps: false };
     let is_set = |name: &str| wrong_variable(&format!("${{{name}}}"), &variables(port)).is_none();
@@ -159,6 +159,7 @@ pub(super) fn read(
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),
+        microvm: table.boolean("microvm", problems).unwrap_or_default(),
         network_identity: table
             .boolean("network_identity", problems)
             .unwrap_or_else(|| defaults.version >= 2 && !external::is_external(table)),
@@ -192,7 +193,11 @@ pub(super) fn read(
         container,
         site: None,
         resources: image::read_resources(table, problems),
-        volumes,
+        volumes: volumes
+            .into_iter()
+            .filter(|volume| shared_volumes.iter().all(|shared| shared.name != volume.name))
+            .collect(),
+        shared_volumes,
         sleep_after_ms: sleep.map(|(after_ms, _)| after_ms),
         scaling: scaling::read_scale(table, problems),
         backup,

@@ -5,10 +5,12 @@ pub mod key;
 pub mod keys;
 pub mod port;
 pub mod secrets;
+pub mod shared_volume;
 
 use self::container::ContainerSpec;
 use self::key::ServiceKey;
 use self::port::NamedPort;
+use self::shared_volume::SharedVolume;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
 use crate::catalog::{Catalog, EndpointTls};
@@ -209,6 +211,9 @@ pub struct ServiceSpec {
     /// The hosts on which its instances and jobs may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_selector: Option<crate::Selector>,
+    /// Whether each of its instances and jobs has a kernel of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub microvm: bool,
     /// Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub network_identity: bool,
@@ -279,6 +284,9 @@ pub struct ServiceSpec {
     /// Folders that stay on their host when an instance is replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
+    /// The volumes that it mounts from another service. It runs on their host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_volumes: Vec<SharedVolume>,
     /// Time without requests after which instances sleep, in regions whose `min` is 0, ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep_after_ms: Option<u64>,
@@ -386,11 +394,14 @@ impl ServiceSpec {
     /// What does not go together with volumes, each with the name of its field.
     #[must_use]
     pub fn volume_faults(&self) -> Vec<(&'static str, String)> {
-        if self.volumes.is_empty() {
+        if self.mounted_volumes().next().is_none() {
             return Vec::new();
         }
-        let mut faults = Vec::new();
-        if self.release.is_side_by_side() || self.release.open_pages_ms.is_some() {
+        let mut faults =
+            Vec::from_iter(self.shared_volume_fault().map(|fault| ("volumes", fault.to_owned())));
+        if !self.volumes.is_empty()
+            && (self.release.is_side_by_side() || self.release.open_pages_ms.is_some())
+        {
             let what = "two revisions can't run side by side with one volume: use the strategy \"rolling\" or \"immediate\"";
             faults.push(("release", what.to_owned()));
         }
@@ -398,7 +409,7 @@ impl ServiceSpec {
             faults.push(("volumes", "a scheduled job may run on any host, and has no volumes".to_owned()));
         }
         let mut paths = BTreeSet::from(["/tmp".to_owned(), "/run/secrets".to_owned()]);
-        for volume in self.volumes.iter().filter(|_| self.image.is_some()) {
+        for volume in self.mounted_volumes().filter(|_| self.image.is_some()) {
             let path = volume.path_in_container();
             if !paths.insert(path.clone()) {
                 faults.push(("volumes", format!("something else is at `{path}` in the container")));
@@ -469,6 +480,11 @@ impl ServiceSpec {
                 "network_identity",
                 self.network_identity && (self.is_external() || self.site.is_some()),
                 "no host runs an external service or a static site",
+            ),
+            (
+                "microvm",
+                self.microvm && !self.network_identity,
+                "it needs a program or an image with `network_identity`, which `manifest = 2` turns on",
             ),
             (
                 "hostname",

@@ -33,8 +33,11 @@ pub(super) fn creation(name: &str, request: &Value, first_id: u32) -> Value {
         "labels": request["Labels"],
         "user": request["User"],
         "work_dir": request["WorkingDir"],
+        // As under Docker.
+        "create_working_dir": true,
         "healthconfig": request["Healthcheck"],
         "init": host["Init"],
+        "read_only_filesystem": host["ReadonlyRootfs"],
         "oom_score_adj": host["OomScoreAdj"],
         "cgroup_parent": host["CgroupParent"],
         "mounts": mounts,

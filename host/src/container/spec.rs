@@ -58,13 +58,13 @@ pub(crate) fn name(instance: &InstanceId) -> String {
 }
 
 /// The mounts of a service's volumes. `folder` says where the host keeps a volume.
-pub(crate) fn volumes(volumes: &[Volume], folder: impl Fn(&Volume) -> PathBuf) -> Vec<Mount> {
-    let mount = |volume: &Volume| Mount {
-        source: folder(volume),
+pub(crate) fn volumes(spec: &ServiceSpec, folder: impl Fn(&Volume) -> PathBuf) -> Vec<Mount> {
+    let mount = |volume: Volume| Mount {
+        source: folder(&volume),
         target: volume.path_in_container(),
-        is_writable: true,
+        is_writable: !spec.shared_volumes.iter().any(|shared| shared.name == volume.name && shared.read_only),
     };
-    volumes.iter().map(mount).collect()
+    spec.mounted_volumes().map(mount).collect()
 }
 
 /// The mounts of the files that a deploy has uploaded, which are unpacked in `bundle`. Blocks.
@@ -118,7 +118,8 @@ pub(super) fn creation(
     let (container, is_writable) = (&spec.container, spec.container.is_writable());
     let mut host = json!({
         "ReadonlyRootfs": !is_writable,
-        "Init": container.init.unwrap_or_else(|| is_writable && !INIT_PROGRAMS.contains(&program)),
+        // A microVM has a first process of its own.
+        "Init": !spec.microvm && container.init.unwrap_or_else(|| is_writable && !INIT_PROGRAMS.contains(&program)),
         "CapDrop": ["ALL"],
         "SecurityOpt": ["no-new-privileges"],
         // A program without capabilities can listen on a port such as 80: nobody else is in its network.
@@ -144,7 +145,8 @@ pub(super) fn creation(
     if let Some(bytes) = container.shm_bytes.or_else(|| is_writable.then_some(shm_default)) {
         host["ShmSize"] = json!(bytes);
     }
-    limit(&mut host, spec.resources);
+    // A microVM's limits are those of its sandbox.
+    limit(&mut host, if spec.microvm { Resources::default() } else { spec.resources });
     Ok(json!({
         "Image": reference,
         "Hostname": around.hostname,
@@ -241,7 +243,8 @@ mod tests {
             Mount { source: "/data/KEY".into(), target: "/run/secrets/KEY".into(), is_writable: false };
         assert_eq!(mounts, [mount]);
         let volume = Volume { name: "data".parse().unwrap(), path: None, size_bytes: None };
-        let mounts = volumes(&[volume], |_| "/x".into());
+        let mounts =
+            volumes(&ServiceSpec { volumes: vec![volume], ..ServiceSpec::default() }, |_| "/x".into());
         assert_eq!((mounts[0].target.as_str(), mounts[0].is_writable), ("/volumes/data", true));
     }
 }

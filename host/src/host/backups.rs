@@ -2,6 +2,7 @@
 
 use super::HostView;
 use crate::backups::hook;
+use crate::sandbox::vm::GUEST_BUSYBOX;
 use crate::streams::ExecTarget;
 use crate::supervisor::State;
 use crate::volumes;
@@ -80,7 +81,7 @@ impl HostView {
     async fn flush_guest(&self, instance: &str) -> Result<(), String> {
         let context = self.running(instance).ok().map(|target| target.surroundings);
         let Some(context) = context.filter(|context| context.enclosure.has_vm()) else { return Ok(()) };
-        let sync = self.streams.spawn(context, vec!["/bin/sync".to_owned()]).await?;
+        let sync = self.streams.spawn(context, [GUEST_BUSYBOX, "sync"].map(str::to_owned).into()).await?;
         match tokio::time::timeout(FLUSH_TIMEOUT, sync.wait()).await {
             Ok((exit, _)) if exit.status == 0 => Ok(()),
             _ if self.running(instance).is_err() => Ok(()),

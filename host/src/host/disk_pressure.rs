@@ -88,9 +88,11 @@ async fn check(
     let sizes = BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));
     dumps.iter().for_each(|set| growth.excuse_dump(set, space));
     growth.observe(&sizes, space.pressure());
-    let owners = BTreeMap::from_iter(
-        writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))),
+    // An instance that only shares the volumes counts while their owner does not run.
+    let mut owners = BTreeMap::from_iter(
+        writers.iter().filter_map(|(record, _)| Some((record.shared_volumes.as_ref()?, record))),
     );
+    owners.extend(writers.iter().filter_map(|(record, _)| Some((record.volumes.as_ref()?, record))));
     let mut by_org = BTreeMap::<_, BTreeMap<_, _>>::new();
     for volume in folders.filter(|_| must_evict(&space)) {
         by_org

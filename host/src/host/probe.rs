@@ -68,6 +68,9 @@ pub struct ImageSupport {
     pub builds: ProbeResult,
     /// Whether it runs containers.
     pub containers: ProbeResult,
+    /// Whether its engine can't give each service user ids of its own, as Docker and rootless podman can't.
+    #[serde(default)]
+    pub shares_user_ids: bool,
 }
 
 impl ImageSupport {
@@ -90,7 +93,7 @@ fn installed(context: &HostContext) -> (Option<BuildProgram>, bool) {
 pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
     let (builder, has_engine) = installed(context);
     let state = |is_installed| if is_installed { ProbeResult::Pending } else { ProbeResult::Absent };
-    ImageSupport { builds: state(builder.is_some()), containers: state(has_engine) }
+    ImageSupport { builds: state(builder.is_some()), containers: state(has_engine), shares_user_ids: false }
 }
 
 /// Probes at the start, after a failure, when the engine seems broken, and when it or the builder comes or goes.
@@ -186,7 +189,12 @@ async fn probe(context: &HostContext, has_builder: bool, has_engine: bool) -> Im
         remove_tree(&folder)
     };
     let _next_probe_reports_it = tokio::task::spawn_blocking(clean_up).await;
-    ImageSupport { builds, containers }
+    let shares_user_ids = containers == ProbeResult::Passed
+        && matches!(
+            timeout(PING_TIMEOUT, context.runtime.containers.has_user_namespaces()).await,
+            Ok(Ok(false))
+        );
+    ImageSupport { builds, containers, shares_user_ids }
 }
 
 async fn build(context: &HostContext, folder: &Path, job: &InstanceId) -> io::Result<()> {

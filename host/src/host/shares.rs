@@ -2,6 +2,7 @@
 
 use crate::capacity::tenant_memory_bytes;
 use crate::instance::HostContext;
+use crate::runtime_class::RuntimeClass;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -21,8 +22,7 @@ fn adjust(context: &HostContext) {
     let (sandboxes, mut reservations) = (&context.runtime.sandboxes, BTreeMap::<_, u64>::new());
     let board = context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
     let instances = board.values().map(|shown| &shown.saved);
-    for instance in instances.filter(|instance| instance.spec.image.is_some() || !sandboxes.kind().is_empty())
-    {
+    for instance in instances.filter(|instance| sandboxes.class_of(&instance.spec) != RuntimeClass::Process) {
         // The scheduler reserves nothing for jobs.
         let bytes = instance.spec.resources.memory_bytes.filter(|_| !instance.is_job);
         let total = reservations.entry(instance.cluster.org.clone()).or_default();

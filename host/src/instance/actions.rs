@@ -1,5 +1,6 @@
 //! Carries out the supervisor's decisions.
 
+use super::driver::ProbeCommand;
 use super::{Instance, Report, remove_folder, saved_process};
 use crate::check::{CheckError, exec};
 use crate::container;
@@ -57,31 +58,17 @@ impl Instance {
         else {
             return;
         };
-        if let (CheckKind::Exec { run: words }, true) = (&check.kind, self.has_container()) {
-            let (engine, words) = (
-                self.context.runtime.containers.engine().map_err(|error| error.to_string()),
-                self.words_in_container(words),
-            );
-            let name = container::name(&self.saved.instance);
-            self.tasks.spawn(async move {
-                let outcome = match engine.and_then(|engine| Ok((engine, words?))) {
-                    Ok((engine, words)) => {
-                        container::exec(&engine, &name, &words, check.timeout_ms).await.map(|_output| ())
-                    }
-                    Err(why) => Err(CheckError::Exec(why)),
-                };
-                Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) }
-            });
-            return;
-        }
         if let CheckKind::Exec { run: words } = &check.kind {
-            let (command, words) = (self.beside(words), words.clone());
+            let (command, words) = (self.driver().probe_command(self, words), words.clone());
             self.tasks.spawn(async move {
                 let outcome = match command {
-                    Ok(command) => exec(command, &words, check.timeout_ms).await.map_err(failure_of),
-                    Err(cause) => Err(failure_of(CheckError::Exec(cause.to_string()))),
+                    Ok(ProbeCommand::Local(command)) => exec(*command, &words, check.timeout_ms).await,
+                    Ok(ProbeCommand::InContainer { engine, name, words }) => {
+                        container::exec(&engine, &name, &words, check.timeout_ms).await.map(drop)
+                    }
+                    Err(cause) => Err(CheckError::Exec(cause)),
                 };
-                Event::Checked { check: index, run, outcome }
+                Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) }
             });
             return;
         }
@@ -103,10 +90,8 @@ impl Instance {
         self.enclosure().around(command).map_err(ProgramError::Enclosed)
     }
 
-    /// The signal that asks a process to end. A container's shim and a microVM's agent pass the program's own on.
     fn stop_signal(&self, who: ProcessKind) -> Signal {
-        let is_direct = who == ProcessKind::Program && self.saved.separated != "vm";
-        if is_direct { self.program_stop_signal() } else { Signal::TERM }
+        if who == ProcessKind::Program { self.driver().stop_signal(self) } else { Signal::TERM }
     }
 
     pub(super) fn program_stop_signal(&self) -> Signal {
@@ -163,13 +148,12 @@ impl Instance {
         (self.context.reporting.reporter)(Report::Withdraw(self.saved.report_kind(), instance.clone()));
         self.context.runtime.ports.release(instance.as_str());
         self.context.reporting.metrics.moved(self.shown_state.take(), None);
-        if self.has_container() {
-            // Its carrier has done so, unless it was killed.
-            self.context.runtime.containers.remove(&container::name(&instance)).await;
-            if !self.saved.spec.volumes.is_empty() {
-                self.context.runtime.containers.remove_seed(&container::name(&instance)).await;
-            }
+        // Its carrier has done so, unless it was killed.
+        self.context.remove_container(&self.saved).await;
+        if self.has_image() && !self.saved.spec.volumes.is_empty() {
+            self.context.runtime.containers.remove_seed(&container::name(&instance)).await;
         }
+        self.revoke_leases_without_successor();
         // Only now may another instance use its data.
         self.inputs.volumes = None;
         self.output.log.close();

@@ -31,7 +31,7 @@ impl Instance {
     /// The command that builds; `None` if this is no build. Nothing of the tenant is in its environment.
     pub(super) async fn builder(&self) -> Result<Option<Command>, String> {
         let Some(job) = self.build_job() else { return Ok(None) };
-        let (context, has_sandbox) = (&self.context, !self.context.runtime.sandboxes.kind().is_empty());
+        let (context, has_sandbox) = (&self.context, self.context.runtime.sandboxes.is_on);
         let (builds, order) = (Arc::clone(&context.storage.builds), job.order.clone());
         let cache = tokio::task::spawn_blocking(move || builds.caches.open(&order)).await;
         let cache = cache.map_err(|cause| cause.to_string())?;

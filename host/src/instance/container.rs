@@ -3,12 +3,15 @@
 use super::start_error::StartError;
 use super::volumes::MountProgress;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
-use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
+use crate::container::oci_process::OciProcess;
+use crate::container::{self, ContainerEnvironment, Engine, LocalImage, Mount};
 use crate::expand::expand;
 use crate::family::kill_strays;
 use crate::network::identity::{self, NetworkIdentity};
-use crate::process::SavedProcess;
 use crate::process::first::FirstProcess;
+use crate::process::{SavedProcess, parse_signal};
+use crate::runtime_class::RuntimeClass;
+use crate::sandbox::vm::image::GuestImage;
 use crate::secrets;
 use crate::supervisor::Event;
 use crate::templates;
@@ -17,6 +20,7 @@ use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{Check, ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::Method;
+use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -73,23 +77,32 @@ pub(super) struct ContainerFacts {
     ephemeral_paths: Vec<String>,
     lacks_init: bool,
     folders: Vec<PathBuf>,
+    guest: Option<GuestContainer>,
+}
+
+/// A container whose process a microVM is to run. The engine never starts it.
+pub(super) struct GuestContainer {
+    pub(super) image: GuestImage,
+    pub(super) command: Command,
+    pub(super) stop_signal: Option<Signal>,
 }
 
 impl Instance {
-    pub(super) fn has_container(&self) -> bool {
+    /// Whether the engine has a container for it, which either the engine or a microVM runs.
+    pub(super) const fn has_image(&self) -> bool {
         self.saved.spec.image.is_some()
     }
 
     /// What makes the container; `None` without an image.
     pub(super) fn container_plan(&self) -> Option<Plan> {
-        self.has_container().then(|| Plan {
+        self.has_image().then(|| Plan {
             context: Arc::clone(&self.context),
             cluster: self.saved.cluster.clone(),
             instance: self.saved.instance.clone(),
             spec: self.saved.spec.clone(),
             folder: self.folder.clone(),
             own: self.own_variables(),
-            mounts: container::volumes(&self.saved.spec.volumes, |volume| self.volume_folder(volume)),
+            mounts: container::volumes(&self.saved.spec, |volume| self.volume_folder(volume)),
             first: self.program.container.clone(),
             sidecar: self.sidecar.state.clone(),
             status: self.sidecar.status.clone(),
@@ -106,6 +119,7 @@ impl Instance {
         (saved.port, saved.ephemeral_paths, saved.lacks_init) =
             (facts.port, facts.ephemeral_paths, facts.lacks_init);
         saved.container_folders = facts.folders;
+        self.program.guest = facts.guest;
         saved.image_check = facts.check.filter(|_| !saved.is_job);
         self.checks = super::checks_of(saved);
         self.supervisor.set_checks(self.checks.iter().map(super::timing_of).collect());
@@ -156,7 +170,10 @@ impl Instance {
 
     /// Finds the first process of a running container, where the engine could not say it before the start.
     pub(super) fn find_container(&mut self) {
-        if !self.has_container() || self.program.process.is_none() || self.program.container.get().is_some() {
+        if self.saved.runtime_class() != RuntimeClass::Container
+            || self.program.process.is_none()
+            || self.program.container.get().is_some()
+        {
             return;
         }
         let Ok(engine) = self.context.runtime.containers.engine() else { return };
@@ -189,7 +206,8 @@ impl PreparedContainer {
 impl Plan {
     async fn adopt_volumes(&self, image: &LocalImage, first_id: Option<u32>) -> Result<(), String> {
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
-        for volume in &self.mounts {
+        // Their owner has prepared shared volumes, and uses them now.
+        for volume in self.mounts.iter().filter(|_| self.spec.shared_volumes.is_empty()) {
             let adopted = containers.adopt_volume(&name, (&self.spec, image), volume, first_id).await;
             adopted.map_err(|error| error.to_string())?;
         }
@@ -227,7 +245,9 @@ impl Plan {
         }
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
         let running = self.context.running_services();
-        let first_id = containers.first_user_id((&self.cluster, &self.spec, &image), running).await;
+        let first_id = containers
+            .first_user_id((&self.spec.volume_owner(&self.cluster), &self.spec, &image), running)
+            .await;
         let first_id = first_id.map_err(|error| error.to_string())?;
         // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are
         // in use have been adopted already.
@@ -244,12 +264,43 @@ impl Plan {
         let ephemeral_paths = ephemeral_paths(&inspected, &self.spec);
         let (layer, mut folders) = container::disk::writable_folders(&inspected);
         folders.extend(layer);
-        if let Some(first) = created.first {
-            self.wait_for_sidecar(first, say).await?;
-        }
+        let guest = match created.first {
+            first if self.spec.microvm => Some(self.guest(&engine, &inspected, first.zip(first_id)).await?),
+            Some(first) => self.wait_for_sidecar(first, say).await.map(|()| None)?,
+            None => None,
+        };
         let check = image.config.check(&self.spec);
-        let facts = ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init, folders };
+        let facts =
+            ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init, folders, guest };
         Ok(PreparedContainer { plan: self, image, first_id, facts, volumes })
+    }
+
+    /// `mapped` has the container's waiting process, and the host's id of its root.
+    async fn guest(
+        &self,
+        engine: &Engine,
+        inspected: &Value,
+        mapped: Option<(SavedProcess, u32)>,
+    ) -> Result<GuestContainer, StartError> {
+        let (container, root_id) = mapped.ok_or_else(|| {
+            "an image in a microVM needs podman as root with overlay storage on its host: ask the operator".to_owned()
+        })?;
+        let process = OciProcess::read(engine, &container::name(&self.instance)).await?;
+        let settings = &self.spec.container;
+        let stop_signal =
+            settings.stop_signal.as_deref().or_else(|| inspected["Config"]["StopSignal"].as_str());
+        Ok(GuestContainer {
+            command: process.command(),
+            stop_signal: stop_signal.and_then(parse_signal),
+            image: GuestImage {
+                container,
+                root_id,
+                user: process.user,
+                working_dir: process.cwd,
+                volumes: self.mounts.iter().map(|mount| mount.target.clone()).collect(),
+                shm_bytes: settings.shm_bytes,
+            },
+        })
     }
 
     async fn fetch_image(&self, say: &ProgressReporter) -> Result<LocalImage, StartError> {

@@ -42,20 +42,33 @@ pub(crate) struct HostContext {
 
 impl HostContext {
     pub(crate) fn network_identity(&self, instance: &InstanceRecord) -> Option<NetworkIdentity> {
-        NetworkIdentity::of(instance, &self.location.region, self.runtime.sandboxes.lacks_taps)
+        NetworkIdentity::of(instance, &self.location.region, self.runtime.sandboxes.lacks_tap(&instance.spec))
     }
 
     pub(crate) fn folder_of(&self, instance: &InstanceId) -> PathBuf {
         instances_dir(&self.storage.data_dir).join(instance.as_str())
     }
 
-    /// Kills a program that fills the disk. With time to stop, it would go on writing.
+    /// Kills a program that fills the disk, and those that share its volumes. With time to stop, they would go on writing.
     pub(crate) async fn kill_program(&self, instance: &InstanceRecord) {
-        let process = if instance.spec.image.is_some() { &instance.container } else { &instance.program };
-        if let Some(process) = process.as_ref().and_then(|saved| Process::adopt(saved.pid, saved.start_time))
+        let is_shared =
+            instance.volumes.as_ref().is_some_and(|set| !self.storage.volumes.sharing.revoke(set));
+        let mut others = self.running_instances();
+        others.retain(|other| is_shared && other.shared_volumes == instance.volumes);
+        futures_util::future::join_all(others.iter().chain([instance]).map(|one| self.kill(one))).await;
+    }
+
+    async fn kill(&self, instance: &InstanceRecord) {
+        if let Some(process) =
+            instance.root_process().and_then(|saved| Process::adopt(saved.pid, saved.start_time))
         {
             process.signal(Signal::KILL);
         }
+        self.remove_container(instance).await;
+    }
+
+    /// Removes the container that an instance may have, with its processes.
+    pub(crate) async fn remove_container(&self, instance: &InstanceRecord) {
         if instance.spec.image.is_some() {
             self.runtime.containers.remove(&container::name(&instance.instance)).await;
         }
@@ -163,6 +176,6 @@ impl HostContext {
     /// The names of the services that have an instance or a job here.
     pub(crate) fn running_services(&self) -> std::collections::BTreeSet<String> {
         let board = self.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
-        board.values().map(|shown| shown.saved.cluster.to_string()).collect()
+        board.values().map(|shown| shown.saved.spec.volume_owner(&shown.saved.cluster).to_string()).collect()
     }
 }

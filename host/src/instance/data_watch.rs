@@ -27,7 +27,7 @@ impl Instance {
         self.inputs.data = DataWatch::default();
         let (folders, since_ms) = match () {
             () if self.saved.is_job || self.program.process.is_none() => return,
-            () if self.has_container() => {
+            () if self.has_image() => {
                 (self.saved.container_folders.clone(), start_ms.saturating_sub(CONTAINER_START_MS))
             }
             () if self.saved.spec.bundle.is_some() => (vec![self.working_dir()], start_ms),

@@ -12,6 +12,7 @@ use crate::disk::ephemeral::{EphemeralStorage, JOB_VOLUMES};
 use crate::family::kill_strays;
 use crate::state::InstanceRecord;
 use crate::supervisor::{Event, Exit};
+use crate::volumes::sharing::VolumeLease;
 use crate::volumes::{self, VolumeLock};
 use crate::{inspection, secrets, templates};
 use atoll_bundle_replica::ProgressReporter;
@@ -22,6 +23,7 @@ use atoll_process::clock;
 use atoll_wire::record::exit::StartFailure;
 use atoll_wire::record::instance::Volumes as VolumeState;
 use atoll_wire::sidecar::EgressValue;
+use futures_util::future::OptionFuture;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct ProgramInputs {
     pub(super) preparing: Option<PreparationStep>,
     /// Keeps other instances away from its volumes.
     pub(super) volumes: Option<VolumeLock>,
+    /// Keeps another service's volumes in place for it.
+    pub(super) lease: Option<VolumeLease>,
     /// Whether its volumes have the note that a program has served with them.
     pub(super) has_served: bool,
     /// The time of the next look for shortages, and the last result.
@@ -50,7 +54,8 @@ pub(super) struct ProgramInputs {
 
 /// What is being prepared.
 pub(super) struct PreparationStep {
-    done: JoinHandle<Result<Preparation, StartError>>,
+    /// Ends with `None` if it must begin again, because its shared volumes have come or gone.
+    done: JoinHandle<Result<Option<Preparation>, StartError>>,
     said: watch::Receiver<String>,
     volumes: watch::Receiver<VolumeState>,
     stop: CancellationToken,
@@ -77,6 +82,8 @@ pub(super) enum Files {
     Done(Box<Result<Preparation, StartError>>),
     /// The status text or the state of the volumes has changed.
     News,
+    /// Its shared volumes have come or gone.
+    Outdated,
 }
 
 impl PreparationStep {
@@ -86,7 +93,7 @@ impl PreparationStep {
         tokio::select! {
             done = &mut preparing.done => {
                 let done = done.unwrap_or_else(|_panicked| Err("the host failed".to_owned().into()));
-                Files::Done(Box::new(done))
+                done.transpose().map_or(Files::Outdated, |done| Files::Done(Box::new(done)))
             }
             Ok(()) = preparing.said.changed() => Files::News,
             Ok(()) = preparing.volumes.changed() => Files::News,
@@ -104,9 +111,10 @@ impl Instance {
         EphemeralStorage::new(&self.folder, &self.saved)
     }
 
-    /// The program's working directory.
+    /// The program's working directory on the host.
     pub(super) fn working_dir(&self) -> PathBuf {
         match self.saved.spec.bundle {
+            _ if self.has_image() => PathBuf::from("/"),
             Some(_) => self.ephemeral_storage().root().join(FILES),
             None => PathBuf::from(&self.saved.spec.working_dir),
         }
@@ -114,6 +122,8 @@ impl Instance {
 
     /// Starts to prepare what the program needs. Returns false if it needs nothing.
     pub(super) fn prepare(&mut self) -> bool {
+        let awaited_owner = (!self.lease_volumes(None)).then(|| self.volume_owner());
+        let revocation = self.inputs.lease.as_ref().map(|lease| lease.revocation.clone().cancelled_owned());
         let uses = self.saved.spec.secrets.clone();
         let of_egress = secrets::of_egress(&self.saved.spec);
         let (of_service, container) = (self.saved.spec.volumes.clone(), self.container_plan());
@@ -127,7 +137,7 @@ impl Instance {
             && !has_inspection
             && uses.is_empty()
             && of_egress.is_empty()
-            && of_service.is_empty()
+            && self.saved.spec.mounted_volumes().next().is_none()
             && container.is_none()
         {
             return false;
@@ -145,6 +155,14 @@ impl Instance {
         let (record, cancellation) = (self.saved.clone(), stop.clone());
         let prepared = async move {
             enforced?;
+            if let Some(owner) = awaited_owner {
+                say.send_replace(format!(
+                    "it waits until `{}` runs on the volumes that they share",
+                    owner.service
+                ));
+                context.storage.volumes.sharing.wait_for_offer(&owner, &record.spec.shared_volumes).await;
+                return Ok(None);
+            }
             context.storage.disk.check_start(&instance)?;
             if inspects_tls {
                 inspection::prepare(folder.clone()).await?;
@@ -197,11 +215,12 @@ impl Instance {
                 None => None,
             };
             let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);
-            Ok(Preparation { lock, container, volume_warning, disk_warning })
+            Ok(Some(Preparation { lock, container, volume_warning, disk_warning }))
         };
         let done = tokio::spawn(async move {
             tokio::select! {
                 done = prepared => done,
+                Some(()) = OptionFuture::from(revocation) => Ok(None),
                 () = stopped.cancelled() => Err("it was stopped before its files were there".to_owned().into()),
             }
         });
@@ -224,6 +243,11 @@ impl Instance {
     /// Continues with the program's start once its files are complete.
     pub(super) async fn take_files(&mut self, files: Files) -> Event {
         match files {
+            Files::Outdated => {
+                self.prepare();
+                self.report().await;
+                Event::Tick
+            }
             Files::News => {
                 let is_prepared =
                     matches!(self.volume_progress(), Some(VolumeState::Prepared | VolumeState::Mounted));
@@ -252,16 +276,16 @@ impl Instance {
 
     /// The variables with the paths of its volumes.
     pub(super) fn volume_variables(&self) -> Vec<(String, String)> {
-        let path = |volume: &Volume| match self.has_container() {
+        let path = |volume: &Volume| match self.has_image() {
             true => volume.path_in_container(),
             false => self.volume_folder(volume).display().to_string(),
         };
-        self.saved.spec.volumes.iter().map(|volume| (volume.variable(), path(volume))).collect()
+        self.saved.spec.mounted_volumes().map(|volume| (volume.variable(), path(&volume))).collect()
     }
 
     /// The host's folder of a volume. A job runs anywhere, so that it has volumes of its own, which are gone with it.
     pub(super) fn volume_folder(&self, volume: &Volume) -> PathBuf {
-        match &self.saved.volumes {
+        match self.saved.volumes.as_ref().or(self.saved.shared_volumes.as_ref()) {
             Some(set) => self.context.storage.volumes.path(set, volume),
             None => self.folder.join(JOB_VOLUMES).join(volume.name.as_str()),
         }
@@ -301,8 +325,12 @@ impl Instance {
     }
 
     pub(super) fn start_failed(&self, StartError { code, message: start_error }: StartError) -> Event {
-        if self.has_container() && matches!(code, StartFailure::Engine | StartFailure::Other) {
+        if self.has_image() && matches!(code, StartFailure::Engine | StartFailure::Other) {
             self.context.runtime.containers.suspicion.notify_one();
+        }
+        if self.inputs.volumes.is_some() {
+            // The volumes may be full, and only a running owner measures them.
+            self.revoke_leases();
         }
         tracing::warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, %start_error, "not started");
         if self.saved.is_job {

@@ -4,6 +4,7 @@ use super::Instance;
 use crate::network::NetworkLauncher;
 use crate::process::{Process, SavedProcess};
 use crate::program::start_fault;
+use crate::runtime_class::RuntimeClass;
 use crate::streams::Isolation;
 use atoll_wire::sidecar::SidecarStatus;
 use rustix::process::Signal;
@@ -19,13 +20,13 @@ const SET_UP_TIMEOUT: Duration = Duration::from_secs(20);
 impl Instance {
     /// Whether the program is reached only in the network of its first process.
     pub(super) fn has_own_network(&self) -> bool {
-        self.has_container() || self.saved.is_isolated
+        self.has_image() || self.saved.is_isolated
     }
 
     /// `None` unless it is an isolated program without a container.
     pub(super) fn network_launcher(&self) -> Option<NetworkLauncher> {
         let launcher = || NetworkLauncher::new(&self.context.runtime.helper_program, &self.folder);
-        (self.saved.is_isolated && !self.has_container()).then(launcher)
+        (self.saved.is_isolated && self.saved.runtime_class() != RuntimeClass::Container).then(launcher)
     }
 
     /// Where commands beside the program run.
@@ -34,21 +35,7 @@ impl Instance {
             // That of an image has no sandbox.
             return Isolation::Lost("no command can run beside a build".to_owned());
         }
-        if self.has_container() {
-            let name = crate::container::name(&self.saved.instance);
-            return match self.context.runtime.containers.socket() {
-                Ok(socket) => Isolation::Container { socket, name },
-                Err(error) => Isolation::Lost(error.to_string()),
-            };
-        }
-        let inner = self.program.isolation.clone();
-        match (self.network_launcher(), self.program.container.get()) {
-            (None, _) => inner,
-            (Some(launcher), Some(first)) => Isolation::Network { launcher, first, inner: Box::new(inner) },
-            (Some(_), None) => {
-                Isolation::Lost("its program does not run, and so it has no network".to_owned())
-            }
-        }
+        self.driver().exec_isolation(self)
     }
 
     /// Lets a launcher become `program`, once the sidecar serves its network. Ends it if that fails.

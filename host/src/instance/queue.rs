@@ -1,6 +1,7 @@
 //! Reads how long the queue is that the service works off, for scaling.
 
 use super::Instance;
+use super::driver::ProbeCommand;
 use crate::container;
 use crate::process::signal_group;
 use rustix::process::Signal;
@@ -82,21 +83,17 @@ impl Instance {
             return;
         };
         let (instance, length) = (self.saved.instance.clone(), self.queue.length.clone());
-        let engine = self.context.runtime.containers.engine().map_err(|error| error.to_string());
-        let engine = engine.and_then(|engine| Ok((engine, self.words_in_container(&queue.length)?)));
-        let container = self.has_container().then(|| (engine, container::name(&instance)));
-        let command = self.beside(&queue.length);
+        let command = self.driver().probe_command(self, &queue.length);
         self.tasks.spawn(async move {
-            let read = match (container, command) {
-                (Some((Ok((engine, words)), name)), _) => {
+            let read = match command {
+                Ok(ProbeCommand::InContainer { engine, name, words }) => {
                     let timeout_ms = u64::try_from(TIMEOUT.as_millis()).unwrap_or(u64::MAX);
                     let said = container::exec(&engine, &name, &words, timeout_ms).await;
                     said.map_err(|why| why.to_string())
                         .and_then(|text| number(&String::from_utf8_lossy(&text)))
                 }
-                (Some((Err(why), _)), _) => Err(why),
-                (None, Ok(command)) => read(command).await,
-                (None, Err(why)) => Err(why.to_string()),
+                Ok(ProbeCommand::Local(command)) => read(*command).await,
+                Err(why) => Err(why),
             };
             if let Err(why) = &read {
                 warn!(%instance, why, "the length of the queue is unknown");

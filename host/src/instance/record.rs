@@ -11,8 +11,7 @@ impl Instance {
     pub(super) fn record(&self, view: &View) -> record::Instance {
         let saved = &self.saved;
         // A program that has not started yet will get what the host offers.
-        let isolation =
-            if view.started_ms == 0 { self.context.runtime.sandboxes.kind() } else { &saved.separated };
+        let class = if view.started_ms == 0 { self.next_class() } else { saved.runtime_class() };
         record::Instance {
             instance: saved.instance.to_string(),
             cluster: saved.cluster.to_string(),
@@ -29,11 +28,7 @@ impl Instance {
             sidecar_pid: view.sidecar_pid,
             labels: saved.spec.labels.clone(),
             asleep: view.asleep,
-            separated: match saved.spec.image {
-                Some(_) => "container".to_owned(),
-                None if isolation.is_empty() => "none".to_owned(),
-                None => isolation.to_owned(),
-            },
+            separated: class.name().to_owned(),
             isolated: saved.is_isolated,
             zone: self.context.location.zone.clone(),
             volumes: self.volume_state(view).into(),

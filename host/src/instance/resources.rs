@@ -3,6 +3,7 @@
 
 use super::Instance;
 use crate::disk::DiskSpace;
+use crate::runtime_class::RuntimeClass;
 use crate::volumes::RESTORED_DUMP_FOLDER;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -50,9 +51,10 @@ impl Instance {
     pub(super) async fn check_resources(&mut self) {
         let image = self.saved.volumes.as_ref().map(|set| self.context.storage.volumes.image_of(set));
         let (cgroups, instance) = (self.cgroups(), self.saved.instance.clone());
+        let class = self.saved.runtime_class();
         let container_pid =
-            self.saved.container.as_ref().filter(|_| self.has_container()).map(|first| first.pid);
-        let has_cgroup = self.has_container() || !self.saved.separated.is_empty();
+            self.saved.root_process().filter(|_| class == RuntimeClass::Container).map(|first| first.pid);
+        let has_cgroup = class != RuntimeClass::Process;
         let volumes = self.volume_limits();
         let measurement = spawn_blocking(move || {
             let space =

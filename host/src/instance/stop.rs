@@ -1,7 +1,6 @@
 //! The time between SIGTERM and SIGKILL, and the reports of a program that hung or needed more.
 
 use super::{INSTANCE_VARIABLE, Instance};
-use crate::container;
 use crate::family::{ProcessFamily, marked};
 use crate::process::{Process, SavedProcess};
 use crate::state::{InstanceRecord, SavedKill};
@@ -71,10 +70,8 @@ impl Instance {
 
     /// Says in the program's output and in the instance's record that the program was killed.
     pub(super) async fn note_kill(&mut self) {
-        if self.has_container() {
-            // The signal has reached only its carrier.
-            self.context.runtime.containers.remove(&container::name(&self.saved.instance)).await;
-        }
+        // The signal has reached only a container's carrier.
+        self.context.remove_container(&self.saved).await;
         let stop_timeout_ms = self.stop_timeout_ms();
         warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, stop_timeout_ms, "program killed");
         self.saved.last_kill = Some(SavedKill { at_ms: clock::unix_ms(), stop_timeout_ms });

@@ -99,6 +99,7 @@ impl VolumeResize {
         let Some(lock) = lock else { return Ok(None) };
         let Some((copy, turn)) = self.copy.take() else { return Ok(Some(lock)) };
         let (volumes, set) = (Arc::clone(&self.context.storage.volumes), self.set.clone());
+        volumes.sharing.recall(&set).await;
         let switch = spawn_blocking(move || {
             let failure = volumes.finish_copy(copy, &lock).err();
             // After a failed mount, the program would start on an empty folder.

@@ -3,10 +3,10 @@
 
 use super::{Instance, saved_process};
 use crate::disk::{DiskPressure, ephemeral, preallocation};
-use crate::process::Process;
 use crate::state::InstanceRecord;
 use crate::supervisor::Event;
 use crate::volumes::size::{self, SizeLimit, VolumeFull};
+use atoll_model::ContainerSpec;
 use atoll_model::size::format_size;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -41,24 +41,22 @@ impl Instance {
             includes_dump: false,
         };
         let mut limits = size::unenforced(self.volume_limits(), image.and_then(|image| image.size_bytes()));
+        if self.saved.spec.microvm && self.has_image() {
+            // No shim measures this container.
+            let size_bytes =
+                self.saved.spec.container.disk_limit_bytes().or(Some(ContainerSpec::DISK_BYTES_DEFAULT));
+            let folders = self.saved.container_folders.iter().cloned();
+            limits.extend(folders.map(|folder| SizeLimit { folder, size_bytes, ..own.clone() }));
+        }
         limits.extend(size::unenforced(vec![own], ephemeral::image(&self.folder).size_bytes()));
         limits
     }
 
     /// Frees the unwritten space of volumes on a disk that is nearly full, once the program has ended.
     pub(super) async fn release_preallocation(&mut self) {
-        // Only the end of a sandbox or a container proves that no process writes any more.
-        let is_quiet = match self.has_container() {
-            true => self
-                .saved
-                .container
-                .as_ref()
-                .is_some_and(|first| Process::adopt(first.pid, first.start_time).is_none()),
-            false => {
-                !self.saved.separated.is_empty() && self.cgroups().existing(&self.saved.instance).is_empty()
-            }
-        };
-        let applies = is_quiet && self.inputs.volumes.is_some() && self.context.config.hard_disk_limits;
+        let applies = self.driver().is_quiescent(self)
+            && self.inputs.volumes.is_some()
+            && self.context.config.hard_disk_limits;
         let Some(set) = self.saved.volumes.as_ref().filter(|_| applies) else { return };
         let image = self.context.storage.volumes.image_of(set);
         let release = tokio::task::spawn_blocking(move || {

@@ -1,7 +1,6 @@
 //! Gets an instance its volumes: checks that their data is there, waits for the previous instance, and gives them back.
 
 use super::Instance;
-use crate::container;
 use crate::supervisor::{Event, View};
 use crate::volumes::generation::RollbackGuard;
 use crate::volumes::images::FolderId;
@@ -152,7 +151,7 @@ impl Instance {
         let Some(set) = self.saved.volumes.clone().filter(|_| self.program.process.is_some()) else { return };
         let (guard, cluster) = (self.context.storage.rollback_guard.clone(), self.saved.cluster.clone());
         let stop = CancellationToken::new();
-        self.program.generation_watch = Some(stop.clone().drop_guard());
+        self.program.volume_watch = Some(stop.clone().drop_guard());
         self.tasks.spawn(async move {
             let error = stop.run_until_cancelled(guard.outdated(&cluster, &set)).await;
             error.map_or(Event::Tick, |error| Event::Restart(format!("stopped, because {error}")))
@@ -187,16 +186,17 @@ impl Instance {
 
     /// Gives up the volumes as soon as the program has ended for good, so that its successor does not wait for control.
     pub(super) async fn release_volumes(&mut self) {
-        let has_ended = self.supervisor.is_draining()
-            && self.program.process.is_none()
-            && self.inputs.preparing.is_none();
-        if !has_ended || self.inputs.volumes.is_none() {
+        let is_idle = self.program.process.is_none() && self.inputs.preparing.is_none();
+        self.inputs.lease.take_if(|_| is_idle);
+        if self.lacks_volumes() {
+            self.revoke_leases();
+        }
+        if !is_idle || !self.supervisor.is_draining() || self.inputs.volumes.is_none() {
             return;
         }
-        if self.has_container() {
-            // It may have outlived its carrier.
-            self.context.runtime.containers.remove(&container::name(&self.saved.instance)).await;
-        }
+        // A container may have outlived its carrier.
+        self.context.remove_container(&self.saved).await;
+        self.revoke_leases_without_successor();
         self.inputs.volumes = None;
     }
 }

@@ -130,7 +130,12 @@ impl Session {
 
     /// An instance has the lock until all of its processes have ended.
     fn wait_until_unused(&self) -> Result<VolumeLock, CommandError> {
-        self.connection.wait(self.volumes.hold(&self.set)).ok_or(CommandError::Ended)
+        let unused = async {
+            let lock = self.volumes.hold(&self.set).await;
+            self.volumes.sharing.recall(&self.set).await;
+            lock
+        };
+        self.connection.wait(unused).ok_or(CommandError::Ended)
     }
 }
 

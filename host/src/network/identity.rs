@@ -28,8 +28,8 @@ pub(crate) fn hostname(instance: &InstanceRecord) -> Option<String> {
 
 impl NetworkIdentity {
     /// `None` if its manifest asks for none, or its host can't give it one.
-    pub(crate) fn of(instance: &InstanceRecord, region: &RegionName, lacks_taps: bool) -> Option<Self> {
-        let is_possible = instance.is_isolated && (instance.spec.image.is_some() || !lacks_taps);
+    pub(crate) fn of(instance: &InstanceRecord, region: &RegionName, lacks_tap: bool) -> Option<Self> {
+        let is_possible = instance.is_isolated && !lacks_tap;
         Some(Self {
             hostname: hostname(instance).filter(|_| is_possible)?,
             address: instance_address(&instance.cluster.to_string(), region.as_str(), &instance.hostname()),

@@ -34,7 +34,8 @@ pub fn enter(described: &str, command: &[OsString]) -> Result<u8, String> {
     if let (Some(agent), None) = (&agent, &machine) {
         return vm::exec::run(agent, command).map_err(|cause| format!("its virtual machine: {cause}"));
     }
-    let program = &find_program(program)?.into_os_string();
+    let is_in_image = machine.as_ref().is_some_and(|machine| machine.image.is_some());
+    let program = &if is_in_image { program.clone() } else { find_program(program)?.into_os_string() };
     if let Some(machine) = machine {
         let agent = agent.ok_or("its virtual machine has no agent")?;
         let ended =
@@ -65,13 +66,22 @@ fn lock_in(sandbox: &Sandbox, machine: Option<&Machine>) -> Result<(), String> {
     let groups: Vec<Gid> = sandbox.groups.iter().map(|group| Gid::from_raw(*group)).collect();
     set_thread_groups(&groups).map_err(io::Error::from).map_err(at("its groups"))?;
     see_few_files(sandbox).map_err(at("its files"))?;
-    let user = sandbox.user;
+    let image = machine.and_then(|machine| machine.image.as_ref());
+    let mut user = image.map_or(sandbox.user, |image| image.root_id);
+    let of_guest = at("the files of its microVM, for which the host needs the current `vm.conf`");
+    if machine.is_some() {
+        vm::export::create(image).map_err(of_guest)?;
+    }
     if let Some(address) = machine.and_then(|machine| machine.address) {
         vm::tap::create(address, user)
             .and_then(|()| vm::tap::provide_device_file(user))
             .map_err(at("its tap device"))?;
     }
     ownership::give_output(user);
+    if let Some(image) = image {
+        image.enter_user_namespace().map_err(of_guest)?;
+        user = 0;
+    }
     let group = Gid::from_raw(user);
     set_thread_res_gid(group, group, group).map_err(io::Error::from).map_err(at("its group"))?;
     let user = Uid::from_raw(user);

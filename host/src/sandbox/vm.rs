@@ -1,16 +1,20 @@
 //! Runs a program in a virtual machine of its own, inside its sandbox: QEMU's `microvm`, which has few devices and starts fast.
 //!
-//! The machine sees the files that the sandbox shows. With a network identity it has a [tap] device; otherwise QEMU
-//! forwards its port. `infra/vm` makes its kernel and its first process.
+//! The machine sees the files that the sandbox shows, or those of an [image]. With a network identity it has a [tap]
+//! device; otherwise QEMU forwards its port. `infra/vm` makes its kernel and its first process.
 
 pub(super) mod exec;
+pub(crate) mod export;
+pub(crate) mod image;
 mod initrd;
 pub(super) mod tap;
 pub(crate) mod transport;
 
+use crate::cgroups::Hierarchy;
 use crate::ports::AGENT_PORT;
 use atoll_model::Resources;
 use atoll_process::files::private_dir;
+use image::GuestImage;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -28,6 +32,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use transport::{AgentConfig, AgentEndpoint};
 
 pub(super) const QEMU: &str = "qemu-system-x86_64";
+/// A static program that every guest has, whatever its root is.
+pub(crate) const GUEST_BUSYBOX: &str = "/dev/busybox";
 /// The host's loopback, as the machine reaches it.
 const HOST: &str = "10.0.2.2";
 const LOOPBACK: &str = "127.0.0.1";
@@ -58,19 +64,22 @@ pub(crate) struct Machine {
     pub address: Option<Ipv4Addr>,
     pub stop_signal: i32,
     pub volumes: Vec<PathBuf>,
+    pub image: Option<GuestImage>,
     /// This program, which runs the [agent](crate::vm_agent).
     pub agent_program: PathBuf,
 }
 
 /// What QEMU needs beside the machine's memory.
 const OVERHEAD_BYTES: u64 = 256 << 20;
-/// The agent's threads count as the user's processes.
+/// The agent's threads count as the program's processes.
 const AGENT_THREADS: u32 = 4;
 
 impl Machine {
     /// The limits around the machine. Those of the program's processes apply in it.
     pub(super) fn around(&self, limits: &Resources) -> Resources {
-        let memory_bytes = Some(self.memory_bytes + OVERHEAD_BYTES);
+        // The guest has no more than its own memory without that limit, too.
+        let memory_bytes =
+            Some(self.memory_bytes + OVERHEAD_BYTES).filter(|_| Hierarchy::find().limits_memory());
         Resources { memory_bytes, processes: None, ..*limits }
     }
 }
@@ -119,30 +128,40 @@ fn prepare(
 ) -> io::Result<()> {
     let translated_calls = if machine.address.is_some() { &[][..] } else { &machine.calls };
     let inside = |text: &OsString| from_inside(&text.to_string_lossy(), translated_calls);
-    let limit = machine.processes.map(|most| format!("--nproc={}", most.saturating_add(AGENT_THREADS)));
-    let limit = limit.into_iter().flat_map(|limit| ["/usr/bin/prlimit".to_owned(), limit]);
+    let image = machine.image.as_ref();
     let environment = atoll_process::deferred_env::next_environment();
     let config = AgentConfig {
         token: agent.token,
-        command: limit.chain(command.iter().map(inside)).collect(),
+        command: command.iter().map(inside).collect(),
         environment: environment
             .iter()
             .map(|(name, value)| (name.to_string_lossy().into_owned(), inside(value)))
             .collect(),
-        folder: std::env::current_dir()?,
+        folder: image.map_or_else(std::env::current_dir, |image| Ok(image.working_dir.clone()))?,
+        image_user: image.map(|image| image.user.clone()),
         stop_signal: machine.stop_signal,
         calls: translated_calls.to_vec(),
     };
-    // The first process is outside of the guest's root, where a symbolic link would lead elsewhere.
-    let volumes = machine.volumes.iter().map(|volume| Ok(format!("{}\n", volume.canonicalize()?.display())));
+    let volumes = machine.volumes.iter().map(|volume| volume.display().to_string());
+    let volumes = volumes.chain(image.into_iter().flat_map(|image| image.volumes.clone()));
+    let processes = machine.processes.map(|most| most.saturating_add(AGENT_THREADS).to_string());
     let files = [
-        ("user", user.to_string()),
+        // The agent takes an image's user once it has entered the image.
+        ("user", image.map_or(user, |_| 0).to_string()),
+        ("root", image.map_or("", |_| export::IMAGE).to_owned()),
+        ("processes", processes.unwrap_or_default()),
+        (
+            "shm",
+            image
+                .and_then(|image| image.shm_bytes)
+                .map_or_else(|| "100%".to_owned(), |bytes| bytes.to_string()),
+        ),
         // As `/proc/net/tcp` has it.
         ("port", format!("{:04X}", machine.port)),
         ("protocol", if machine.is_udp { "udp" } else { "tcp" }.to_owned()),
         ("network", machine.address.map(|ip| tap::guest_commands(ip, &machine.calls)).unwrap_or_default()),
         ("hostname", fs::read_to_string("/proc/sys/kernel/hostname")?),
-        ("volumes", volumes.collect::<io::Result<_>>()?),
+        ("volumes", volumes.map(|path| path + "\n").collect()),
         ("agent", machine.agent_program.display().to_string()),
         ("config", here.join("agent.json").display().to_string()),
         ("agent.json", serde_json::to_string(&config)?),
@@ -247,7 +266,8 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
     // Emulated, the machine measures its clock by its own timer only if both count instructions. Else it may never start.
     let clock = (machine.accelerator == "tcg").then(|| ("-icount", "shift=auto".to_owned()));
     let own = own.into_iter().chain(clock).flat_map(|(name, value)| [name.to_owned(), value]);
-    let shares = [share("root", Path::new("/")), share("uncached", Path::new("/")), share("here", here)];
+    let shares =
+        [share("root", export::ROOT.as_ref()), share("uncached", export::ROOT.as_ref()), share("here", here)];
     flags.into_iter().chain(own).chain(shares.into_iter().flatten()).collect()
 }
 
@@ -294,6 +314,7 @@ mod tests {
             address: None,
             stop_signal: 15,
             volumes: Vec::new(),
+            image: None,
             agent_program: "/atoll".into(),
         };
         let agent = AgentEndpoint { ip: Ipv4Addr::LOCALHOST, token: 1 };

@@ -12,7 +12,7 @@ use atoll_process::files::blocking;
 use atoll_streams::{Channel, Frame, LinkReceiver, LinkSender, WindowSize};
 use atoll_wire::node::RunCommand;
 use rustix::process::Signal;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -137,11 +137,12 @@ async fn start_in_container(engine: Engine, name: &str, wish: RunCommand) -> Res
     })
 }
 
-/// Starts a command in the instance's folder, with its environment. Words stay as they are.
+/// Starts a command in the instance's folder, with its environment. Words stay as they are. `in_session` wraps one that
+/// has a terminal.
 pub(crate) async fn start(
     instance: ExecContext,
     wish: RunCommand,
-    launcher: PathBuf,
+    in_session: impl FnOnce(&Command) -> Command + Send + 'static,
 ) -> Result<RunningCommand, String> {
     if let Isolation::Container { socket, name } = &instance.enclosure {
         return start_in_container(Engine::new(socket.clone()), name, wish).await;
@@ -166,7 +167,7 @@ pub(crate) async fn start(
             return Process::spawn(&mut command).map(held).map_err(|cause| explain(&command, cause));
         };
         // The terminal on its standard input controls it.
-        let mut command = program::launched(&command, &launcher, &["session"]);
+        let mut command = in_session(&command);
         let copy = || theirs.try_clone().map(Stdio::from).map_err(|cause| cause.to_string());
         command.stdin(copy()?).stdout(copy()?).stderr(copy()?);
         Process::spawn_session(&mut command).map(held).map_err(|cause| explain(&command, cause))

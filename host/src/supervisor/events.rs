@@ -32,6 +32,8 @@ pub(crate) enum Event {
     },
     /// The program must stop and be prepared again, for this reason.
     Restart(String),
+    /// The same, but the program is not at fault: it counts as no exit and no restart.
+    Pause(String),
     /// The answer to [`Action::Check`].
     Checked {
         /// The index in [`Policy::checks`](super::Policy::checks).

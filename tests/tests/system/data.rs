@@ -9,6 +9,7 @@ mod disk_images;
 mod files_in_use;
 pub(crate) mod primary_region;
 mod restores;
-pub(crate) mod volume_moves;
+pub(crate) mod shared_volumes;
+mod volume_moves;
 pub(crate) mod volume_safety;
 pub(crate) mod volumes;

@@ -6,7 +6,7 @@ use crate::api::{Api, Problem};
 use crate::apps::addresses;
 use crate::apps::quotas::{self, OverQuota};
 use crate::state::caller::Caller;
-use crate::state::store::objects::{App, Domain};
+use crate::state::store::objects::{App, Domain, Service};
 use atoll_api_types::orgs::{QuotaUsage, QuotaView, Quotas};
 use atoll_model::container::ContainerSpec;
 use atoll_model::{NameError, OrgName, Resources, ServiceSpec, Volume};
@@ -53,7 +53,17 @@ pub(in crate::api) async fn show(
             addresses: Some(quotas::addresses_max(org.as_str(), &set)),
             ..set
         };
-        Ok(Json(QuotaView { org: org.to_string(), set, quotas, used }))
+        let is_outside = |service: &&Service| {
+            set.require_microvms
+                && quotas::total(
+                    std::slice::from_ref(service),
+                    |tail| store.get_raw(tail),
+                    quotas::outside_microvms,
+                ) > 0
+        };
+        let name = |Service { cluster, .. }: &Service| format!("{}/{}", cluster.app, cluster.service);
+        let outside_microvms = services.iter().filter(is_outside).map(name).collect();
+        Ok(Json(QuotaView { org: org.to_string(), set, quotas, used, outside_microvms }))
     })
     .await
 }

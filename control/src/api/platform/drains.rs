@@ -108,6 +108,7 @@ impl DrainSnapshot {
             let requirements = self.requirements.get(&placement.instance);
             let mut hosts = self.world.nodes.iter().filter(|(_, seen)| seen.region == node.region);
             placement.volumes.is_none()
+                && requirements.is_none_or(|all| !all.shares_volumes)
                 && hosts.any(|(name, seen)| {
                     seen.takes_instances()
                         && takes(name)

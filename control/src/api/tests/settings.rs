@@ -128,11 +128,16 @@ fn with_context(table: &str, key: &str) -> String {
     let check = |kind: &str| table.replace("kind = \"http\"\npath = \"/\"", kind);
     match key {
         "domains" => format!("{table}\nhttp3 = false\n[service.other]\nrun = [\"./other\"]\npublic = true"),
+        "from" | "read_only" if table.contains("volume") => {
+            let owner =
+                "image = \"a.b/c\"\nregions.fra = { min = 1, max = 1 }\nvolume = [{ name = \"old\" }]";
+            format!("{}\n[service.app]\n{owner}\n[service.base]\n{owner}", beside("from = \"base\""))
+        }
         "force" => beside("ttl = \"1h\""),
         "read_your_writes" => beside("region = \"fra\""),
         "fixed" => beside("policy = \"fixed\""),
         "other_names" => beside("sni = [\"web--shop.localhost\"]"),
-        "hostname" => beside("network_identity = true"),
+        "hostname" | "microvm" => beside("network_identity = true"),
         "egress_via" => beside("egress = [\"a.example:1\"]"),
         "time_zone" if table.contains("backup") => beside("schedule = \"0 0 * * *\""),
         "ports" => beside("port = 8080"),

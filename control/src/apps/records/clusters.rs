@@ -20,7 +20,7 @@ fn regions_of(change: &Change<'_>, service: &Service, revision: &Revision) -> BT
         beside.filter_map(|id| change.get::<Revision>(RevisionKey(&service.cluster, id))).collect();
     let all = [Some(revision), current.as_ref()].into_iter().flatten().chain(&beside);
     // An instance follows its volumes to a region that no revision lists.
-    let sets = change.list::<VolumeSet>(&format!("{}/", service.cluster));
+    let sets = change.list::<VolumeSet>(&format!("{}/", revision.spec.volume_owner(&service.cluster)));
     let locations = sets.iter().filter(|set| !set.removing).flat_map(|set| {
         [set.location()]
             .into_iter()

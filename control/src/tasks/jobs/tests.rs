@@ -179,8 +179,14 @@ fn only_its_host_says_that_a_job_has_stopped() {
 fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
     let source = atoll_model::Bundle { digest: String::new(), size: 0 };
     let order = atoll_model::build::BuildOrder::default();
-    let mut build =
-        JobBuild { service: "web".parse().unwrap(), key: String::new(), source, order, result: None };
+    let mut build = JobBuild {
+        service: "web".parse().unwrap(),
+        key: String::new(),
+        source,
+        order,
+        microvm: false,
+        result: None,
+    };
     let (mut world, mut running) = (world(), Vec::new());
     let mut decide = |app: &str, build: &JobBuild, world: &World| {
         let (org, app) = app.split_once('/').unwrap_or(("default", app));
@@ -207,8 +213,14 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
 fn organizations_take_turns_at_the_builders() {
     let build = |org: &str| {
         let (source, order) = (atoll_model::Bundle { digest: String::new(), size: 0 }, Default::default());
-        let build =
-            JobBuild { service: "web".parse().unwrap(), key: String::new(), source, order, result: None };
+        let build = JobBuild {
+            service: "web".parse().unwrap(),
+            key: String::new(),
+            source,
+            order,
+            microvm: false,
+            result: None,
+        };
         Job {
             cluster: format!("{org}/shop/atoll-build").parse().unwrap(),
             build: Some(build.into()),

@@ -4,6 +4,7 @@ use super::baselines::ErrorScope;
 use super::plan::{DesiredService, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
+use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{drains, effective_regions, fencing, release, suspension};
 use crate::scheduler::{Load, Requirements, Reservation};
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -105,10 +106,14 @@ impl DesiredState {
         &'a self,
         cluster: &'a ClusterName,
     ) -> impl Iterator<Item = &'a Placement> {
+        self.services_in_app(cluster).flat_map(|sibling| self.placed(sibling))
+    }
+
+    fn services_in_app<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a ClusterName> {
         let is_sibling = |other: &&ClusterName| (&other.org, &other.app) == (&cluster.org, &cluster.app);
         let before = self.services.range(..cluster).rev().map(|(name, _)| name).take_while(is_sibling);
         let after = self.services.range(cluster..).map(|(name, _)| name).take_while(is_sibling);
-        before.chain(after).flat_map(|sibling| self.placed(sibling))
+        before.chain(after)
     }
 
     /// What a deploy changes: of a service with a release, the new revision.
@@ -174,6 +179,16 @@ impl DesiredState {
                 _ => {}
             }
         }
+        // Services with shared volumes follow the changes of their owner.
+        let shares = |sibling: &&ClusterName| {
+            self.wanted(sibling)
+                .flat_map(|wanted| &wanted.target)
+                .any(|target| target.requirements.shares_volumes)
+        };
+        let followers = Vec::from_iter(
+            clusters.iter().flat_map(|cluster| self.services_in_app(cluster)).filter(shares).cloned(),
+        );
+        clusters.extend(followers);
         for cluster in &clusters {
             self.read_service(store, cluster);
         }
@@ -229,17 +244,29 @@ impl DesiredState {
         let volumes = store.read(|store| crate::apps::volume_order::sorted(store, cluster));
         let mut lost_volumes = store.list::<LostVolumes>(&prefix);
         lost_volumes.retain(|lost| volumes.iter().any(|set| set.id == lost.set));
-        let target = |revision: &Revision, regions| Target {
-            revision: revision.id.clone(),
-            alike: BTreeSet::new(),
-            restart: service.restart.clone(),
-            min_healthy_ms: revision.spec.min_healthy_ms,
-            grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
-            has_volumes: !revision.spec.volumes.is_empty(),
-            may_cluster: revision.spec.network_identity,
-            requirements: Requirements::of(&revision.spec),
-            stops_first: fencing::stops_first(&revision.spec) || fails_alone,
-            regions: effective_regions::relocate(regions, &service.region_map, &revision.spec, &volumes),
+        let target = |revision: &Revision, regions| {
+            let owner = Some(revision.spec.volume_owner(cluster)).filter(|owner| owner != cluster);
+            let shared = owner.map(|owner| {
+                store.read(|store| Vec::from_iter(VolumeOrder::read(store, &owner).active().cloned()))
+            });
+            Target {
+                volume_host: shared.iter().flatten().next().map(|set| set.host.clone()),
+                revision: revision.id.clone(),
+                alike: BTreeSet::new(),
+                restart: service.restart.clone(),
+                min_healthy_ms: revision.spec.min_healthy_ms,
+                grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
+                has_volumes: !revision.spec.volumes.is_empty(),
+                may_cluster: revision.spec.network_identity,
+                requirements: Requirements::of(&revision.spec),
+                stops_first: fencing::stops_first(&revision.spec) || fails_alone,
+                regions: effective_regions::relocate(
+                    regions,
+                    &service.region_map,
+                    &revision.spec,
+                    shared.as_ref().unwrap_or(&volumes),
+                ),
+            }
         };
         let full = |revision: &Revision| -> BTreeMap<RegionName, u32> {
             let regions = revision.spec.regions.keys();

@@ -54,6 +54,8 @@ pub(crate) struct Target {
     /// Whether the instances of all regions can form a cluster, so that only one with volumes may pause at a time.
     pub may_cluster: bool,
     pub requirements: Requirements,
+    /// The host of its shared volumes, once their owner has been placed.
+    pub volume_host: Option<NodeName>,
     /// Wanted instances in each region.
     pub regions: BTreeMap<RegionName, u32>,
 }
@@ -156,6 +158,7 @@ pub(crate) fn is_at_rest(service: &DesiredService, situation: &Situation<'_>) ->
     for PlacedInstance { placement, .. } in &service.placed {
         let stays = placement.state == PlacementState::Run
             && target.is_run_by(placement)
+            && target.volume_host.as_ref().is_none_or(|host| *host == placement.host)
             && situation.is_settled(placement)
             && placement.volumes.as_ref().is_none_or(|id| !surplus.contains(id))
             && !data::has_new_volumes(service, placement)
@@ -398,7 +401,8 @@ impl<'a> InRegion<'a> {
             return;
         }
         let drain = |placement: &Placement| {
-            let moves = situation.moves(service, placement);
+            let moves =
+                situation.moves(service, placement) && situation.drained_nodes.contains(&placement.host);
             let why = if moves { "its host is drained" } else { "a new instance takes its place" };
             Action::drain(placement, why)
         };
@@ -472,7 +476,12 @@ impl<'a> Situation<'a> {
         service: &DesiredService,
         region: &RegionName,
     ) -> impl Iterator<Item = &NodeName> {
-        self.hosts(region).filter(move |host| {
+        let volume_host = service.target.as_ref().and_then(|target| target.volume_host.as_ref());
+        let pinned = volume_host.and_then(|host| self.world.nodes.get_key_value(host));
+        let pinned = pinned
+            .filter(|(host, node)| node.region == *region && self.can_repair_on(host))
+            .map(|(host, _)| host);
+        self.hosts(region).filter(move |_| volume_host.is_none()).chain(pinned).filter(move |host| {
             service
                 .target
                 .iter()
@@ -512,8 +521,11 @@ impl<'a> Situation<'a> {
         self.world.nodes.iter().filter(here).map(|(name, _)| name)
     }
 
-    /// Whether a placement should move: its host is drained, and the region has another host.
+    /// Whether a placement should move: its shared volumes have, or its host is drained and the region has another.
     fn moves(&self, service: &DesiredService, placement: &Placement) -> bool {
+        if let Some(host) = service.target.as_ref().and_then(|target| target.volume_host.as_ref()) {
+            return *host != placement.host;
+        }
         let can_move =
             placement.volumes.is_none() && self.hosts_for(service, &placement.region).next().is_some();
         can_move && self.drained_nodes.contains(&placement.host)
@@ -569,6 +581,10 @@ impl PlannedLoad<'_> {
     /// Chooses the hosts for new instances, and counts the instances there.
     fn choose_hosts(&mut self, service: &DesiredService, region: &RegionName, count: usize) -> Vec<NodeName> {
         let Some(target) = service.target.as_ref().filter(|_| count > 0) else { return Vec::new() };
+        if target.requirements.shares_volumes {
+            let host = self.situation.hosts_for(service, region).find(|_| target.volume_host.is_some());
+            return host.map(|host| vec![host.clone(); count]).unwrap_or_default();
+        }
         let siblings =
             Vec::from_iter(service.placed.iter().map(|PlacedInstance { placement, reservation, .. }| {
                 // One with volumes gets a successor on its host.

@@ -539,6 +539,17 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
             ..Cause::default()
         });
     }
+    if let Some(host) = &target.volume_host {
+        return Some(Cause {
+            code: FailureCode::NoHost,
+            message: format!(
+                "host {host} has the volumes that it shares, and can't run it now: see `atoll nodes`"
+            ),
+            service: Some(service.cluster.service.clone()),
+            region: Some(region.clone()),
+            ..Cause::default()
+        });
+    }
     let drained: Vec<&str> = situation.drained_hosts(region).map(NodeName::as_str).collect();
     let why = match drained.as_slice() {
         [] => String::new(),

@@ -383,6 +383,16 @@ pub(crate) const VOLUME: KeyTable = key_table! {
         default: "no limit",
         text: "The [most that it may hold](../guides/apps/volumes.md#size). A program that writes more is killed",
     }
+    "from" {
+        example: r#"from = "app""#,
+        default: "the volume is its own",
+        text: "The service whose volume of this name it [shares](../guides/apps/volumes.md#share-a-volume)",
+    }
+    "read_only" {
+        example: "read_only = true",
+        default: "`false`",
+        text: "With `from`: whether its container can only read the volume",
+    }
 };
 
 pub(crate) const BACKUP: KeyTable = key_table! {

@@ -402,6 +402,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "The hostname of its instances. It needs `network_identity`",
         restarts: fields!(hostname),
     }
+    "microvm" {
+        example: "microvm = true",
+        default: "`false`, unless the organization must use them",
+        text: "Whether each instance and job runs in a [microVM](../guides/apps/microvms.md), with a kernel of its own",
+        restarts: fields!(microvm),
+    }
     "host_selector" {
         example: r#"host_selector = "disk = nvme""#,
         default: "any host",
@@ -419,12 +425,17 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         example: "[[service.NAME.volume]]",
         default: "none",
         text: "A [folder](../guides/apps/volumes.md) that outlives the instance",
-        restarts: fields!(volumes),
+        restarts: fields!(volumes, shared_volumes),
         needs: &[Requirement {
             feature: Feature::VOLUME_SIZES,
             scope: Scope::OwnHosts,
             field: "volumes",
             is_used: |spec| spec.volumes.iter().any(|volume| volume.size_bytes.is_some()),
+        }, Requirement {
+            feature: Feature("shared-volumes"),
+            scope: Scope::OwnHosts,
+            field: "shared_volumes",
+            is_used: |spec| !spec.shared_volumes.is_empty(),
         }],
     }
     "backup" {

@@ -130,13 +130,15 @@ pub(super) fn enter(pid: u32, start_time: u64) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the process has ended"));
     }
     let enter_network = || move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
-    // A user namespace that the program has made itself gives no right to its network, so root goes there first.
-    let has_entered = enter_network().is_ok();
+    // Root needs no other user namespace, and would have no right to this network in that of a microVM.
+    if enter_network().is_ok() {
+        return Ok(());
+    }
     // The kernel refuses to enter the user namespace that a process is in.
     if user.metadata()?.ino() != std::fs::metadata("/proc/self/ns/user")?.ino() {
         move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))?;
     }
-    if has_entered { Ok(()) } else { Ok(enter_network()?) }
+    Ok(enter_network()?)
 }
 
 /// Enters the network of a process, and makes a socket for each byte on standard input, which is a unix socket.

@@ -248,6 +248,18 @@ pub struct HostFeatures {
     /// Whether it is still trying its container engine.
     #[prost(bool, tag = "103")]
     pub probes_engine: bool,
+    /// Whether it runs programs with `microvm`.
+    #[prost(bool, tag = "104")]
+    pub program_vms: bool,
+    /// Whether it runs images with `microvm`.
+    #[prost(bool, tag = "105")]
+    pub image_vms: bool,
+    /// Whether it refuses programs with `resources`, for lack of sandboxes or cgroup controllers.
+    #[prost(bool, tag = "106")]
+    pub lacks_limits: bool,
+    /// Whether it gives every program a microVM.
+    #[prost(bool, tag = "107")]
+    pub forces_vms: bool,
 }
 /// What a host can enforce of egress rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

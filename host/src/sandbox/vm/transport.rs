@@ -2,6 +2,7 @@
 //!
 //! The agent sends an empty frame, and the client an [`ExecRequest`]. The frames of `atoll exec` follow.
 
+use crate::container::oci_process::OciUser;
 use atoll_process::files::write_atomic;
 use atoll_streams::{LinkReceiver, LinkSender, WINDOW, WindowSize};
 use atoll_wire::Message;
@@ -48,6 +49,8 @@ pub(crate) struct AgentConfig {
     pub command: Vec<String>,
     pub environment: BTreeMap<String, String>,
     pub folder: PathBuf,
+    /// The user of the program, if that is in an image.
+    pub image_user: Option<OciUser>,
     pub stop_signal: i32,
     /// The host's loopback ports that the program calls.
     pub calls: Vec<u16>,

@@ -6,6 +6,7 @@ use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until}
 use serde_json::Value;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -202,27 +203,30 @@ impl Runtime {
             }
             None => fs::write(folder.join("start"), START).map(|()| folder.join("probe")).unwrap(),
         };
-        let mut rustc = Command::new("rustc");
-        rustc
-            .args(["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", PROBE, "-o"])
-            .arg(program);
-        for mut command in [rustc, deploy] {
-            let output = command.output().unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        }
+        build_probe(&program);
+        let _deployed = CliOutput::from(deploy.output().unwrap()).expect_code(0);
     }
 
     /// Runs all cases, and compares the results with a column of the manual.
     fn check(self, column: &str) {
         self.deploy(MANIFEST);
+        assert_eq!(self.platform.instances("probe")[0]["separated"] == "vm", column.ends_with("microVM"));
         let passes = |case: fn(&Self)| catch_unwind(AssertUnwindSafe(|| case(&self))).is_ok();
         let results = CASES.map(|(name, case)| (name, if passes(case) { "yes" } else { "no" }));
         let manual = fs::read_to_string(MANUAL).unwrap();
-        let rows = manual.lines().filter_map(|line| line.strip_prefix('|'));
+        let rows =
+            manual.lines().skip_while(|line| !line.starts_with('|')).map_while(|line| line.strip_prefix('|'));
         let rows = Vec::from_iter(rows.map(|row| Vec::from_iter(row.split('|').map(str::trim))));
         let position = rows[0].iter().position(|title| *title == column).unwrap();
         assert_eq!(results[..], Vec::from_iter(rows[2..].iter().map(|row| (row[0], row[position]))));
     }
+}
+
+/// Compiles a static program that serves and makes connections, and tells each caller its address.
+pub(super) fn build_probe(program: &Path) {
+    let options = ["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", PROBE, "-o"];
+    let _built =
+        CliOutput::from(Command::new("rustc").args(options).arg(program).output().unwrap()).expect_code(0);
 }
 
 fn start(arguments: &[&str]) -> Platform {
@@ -259,4 +263,16 @@ fn docker() {
 fn microvm() {
     require!("basics", "root", "namespaces", "busybox", "qemu", "kernel", "ip", "tun");
     Runtime { platform: virtual_machine::start(), builder: None }.check("microVM");
+}
+
+#[test]
+fn microvm_with_image() {
+    require!("basics", "root", "namespaces", "busybox", "containers", "qemu", "kernel", "ip", "tun");
+    // This engine has the driver `overlay`, which user namespaces need.
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let platform = start(&["--engine", &engine.url()]);
+    virtual_machine::enable(&platform, "on");
+    let _required =
+        platform.operator().run(&["orgs", "quota", "globex", "--require-microvms", "true"]).expect_code(0);
+    Runtime { platform, builder: Some(engine) }.check("image in a microVM");
 }

@@ -23,7 +23,7 @@ os._exit(0)
 "#;
 
 /// Unmounts all below a folder when it is dropped, as a reboot would.
-struct UnmountGuard(PathBuf);
+pub(super) struct UnmountGuard(pub(super) PathBuf);
 
 impl Drop for UnmountGuard {
     fn drop(&mut self) {

@@ -1,6 +1,7 @@
 //! Programs in virtual machines of their own, emulated: that takes both cores.
 
-use atoll_testkit::{Options, Platform, require, wait_for};
+use atoll_testkit::containers::Engine;
+use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -30,28 +31,48 @@ from = ["worker"]
 to   = "web"
 "#;
 
+const WORKER: &str = r#"manifest = 2
+app = "worker"
+regions.cdg.min = 1
+
+[service.main]
+run = ["sleep", "1000"]
+port = false
+stop_timeout = "1s"
+"#;
+
 /// Starts a platform whose host gives each program a microVM.
 pub(crate) fn start() -> Platform {
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    enable(&platform, "vm");
+    platform
+}
+
+/// Gives the host `[host.vm]`, and this value of `sandbox`.
+pub(crate) fn enable(platform: &Platform, sandbox: &str) {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/vm");
     let made = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/vm/build"))
         .arg(&images)
         .output()
         .unwrap();
     assert!(made.status.success(), "{made:?}");
-    let platform = Platform::start(Options::regions(&["cdg"]));
     let config = platform.data().join("nodes/cdg1-host.toml");
     let text = fs::read_to_string(&config).unwrap();
     assert!(text.contains("sandbox = \"off\"\n"), "{text}");
     // Emulated, since not every machine has KVM.
     let vm = format!("\n[host.vm]\nimages = {:?}\naccelerator = \"tcg\"\n", images.canonicalize().unwrap());
-    fs::write(&config, text.replace("sandbox = \"off\"\n", "sandbox = \"vm\"\n") + &vm).unwrap();
+    fs::write(&config, text.replace("sandbox = \"off\"\n", &format!("sandbox = {sandbox:?}\n")) + &vm)
+        .unwrap();
     platform.restart("cdg1-host", Signal::TERM);
-    platform
+    let folder = platform.manifest("trial", &format!("{WORKER}microvm = true"));
+    wait_until("control has heard of it", Duration::from_secs(60), || {
+        platform.atoll().run_in(&folder, &["plan"]).code == 0
+    });
 }
 
 #[test]
 fn a_program_runs_in_a_virtual_machine() {
-    require!("basics", "root", "qemu", "kernel", "busybox");
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
     let platform = start();
     let folder = platform.manifest("boxed", &MANIFEST.replace("$EXIT", "sleep 1000"));
     fs::write(folder.join("page"), "hello").unwrap();
@@ -97,7 +118,7 @@ const APPEND: &str = "#!/bin/sh\necho; echo app >>$VOLUME_DATA/log; cat $VOLUME_
 
 #[test]
 fn the_program_its_commands_and_backups_see_one_volume() {
-    require!("basics", "root", "qemu", "kernel", "busybox");
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
     let platform = start();
     let (folder, atoll) = (platform.manifest("journal", JOURNAL), platform.atoll());
     fs::create_dir(folder.join("cgi-bin")).unwrap();
@@ -126,4 +147,72 @@ fn the_program_its_commands_and_backups_see_one_volume() {
     assert_eq!(append(), "app\nexec\napp\nhook\nstopped\napp\n");
     let _restore = atoll.run(&["backups", "restore", &backup]).expect_code(0);
     assert_eq!(append(), "app\nexec\napp\nhook\napp\n");
+}
+
+#[test]
+fn an_operator_requires_them_for_an_organization() {
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let run = |manifest: &str, words: &[&str], expected: &str| {
+        let output = platform.atoll().run_in(&platform.manifest("worker", manifest), words);
+        assert!(output.code != 0 && output.stderr.contains(expected), "{output:?}");
+    };
+    platform.deploy(&platform.manifest("worker", WORKER));
+    let output = platform.operator().run(&["orgs", "quota", "globex", "--require-microvms", "true"]);
+    assert!(output.expect_code(0).stderr.contains("until their next deploy: worker/main"));
+    run(WORKER, &["deploy"], "cdg1-host runs no microVMs");
+
+    enable(&platform, "on");
+    run(&WORKER.replace("manifest = 2", "manifest = 1"), &["deploy"], "atoll convert");
+    let built = format!(
+        "{WORKER}microvm = false\nresources.processes = 20\nbuild.command = \"cat /proc/cmdline >built\""
+    );
+    platform.deploy(&platform.manifest("worker", &built));
+    let exec = |script: &str| platform.atoll().run(&["exec", "worker/main", "--", "sh", "-c", script]);
+    assert_eq!(
+        exec("cat built /proc/cmdline").expect_code(0).stdout.matches("no_timer_check panic=-1").count(),
+        2
+    );
+    assert!(exec("for i in $(seq 30); do sleep 100 & done").stderr.contains("fork"));
+    run(WORKER, &["rollback", "worker"], "must use microVMs");
+}
+
+const DATABASE: &str = r#"manifest = 2
+app = "bank"
+regions.cdg.min = 1
+
+[service.db]
+image = "postgres:17"
+protocol = "tcp"
+drain = "1s"
+stop_timeout = "2m"
+check = [{ kind = "exec", run = ["pg_isready", "-t", "60", "-h", "127.0.0.1"], every = "15s", grace = "10m", timeout = "1m" }]
+env = { POSTGRES_PASSWORD = "a password", PGUSER = "postgres" }
+volume = [{ name = "data", path = "/var/lib/postgresql/data" }]
+backup.before = ["psql", "-c", "checkpoint"]
+"#;
+
+#[test]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
+fn postgresql_keeps_its_data_through_a_restore_and_a_change_of_runtime() {
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun", "containers");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let platform = Platform::start(engine.options(&["cdg"]));
+    enable(&platform, "on");
+    let run = |words: &[&str]| platform.atoll().run(words).expect_code(0).stdout;
+    let sql = |query: &str| run(&["exec", "bank/db", "--", "psql", "-qAtc", query]);
+    let has_own_kernel = || sql("select pg_read_file('/proc/cmdline')").contains("no_timer_check panic=-1");
+    platform.deploy(&platform.manifest("bank", &format!("{DATABASE}microvm = true")));
+    assert!(has_own_kernel());
+    sql("create table rows as select 1 as amount");
+    run(&["backups", "create", "bank/db"]);
+    sql("insert into rows values (10)");
+    run(&["backups", "restore", platform.api("/v1/backups?app=bank")[0]["id"].as_str().unwrap()]);
+    assert_eq!(sql("insert into rows values (100); select sum(amount) from rows"), "101\n");
+
+    platform.deploy(&platform.manifest("bank", DATABASE));
+    assert!(!has_own_kernel());
+    assert_eq!(sql("select sum(amount) from rows"), "101\n");
+    run(&["delete", "bank", "--yes"]);
+    wait_until("no container is left", Duration::from_secs(60), || engine.containers().is_empty());
 }

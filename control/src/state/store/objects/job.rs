@@ -61,6 +61,9 @@ pub(crate) struct JobBuild {
     pub key: String,
     pub source: Bundle,
     pub order: BuildOrder,
+    /// Whether its organization must use microVMs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub microvm: bool,
     /// Set once its host has uploaded all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<BuildResult>,
