@@ -68,13 +68,18 @@ pub(crate) enum Origin {
 }
 
 /// A folder that outlives the instance.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Volume {
     pub(crate) line: usize,
     pub(crate) key: String,
     pub(crate) name: String,
     /// Where the program sees it.
     pub(crate) path: String,
+    /// The name or folder by which several services can mean the same volume; empty if there is none.
+    pub(crate) source: String,
+    /// The other service that has the volume.
+    pub(crate) owner: Option<String>,
+    pub(crate) is_read_only: bool,
 }
 
 /// What an instance may use of its host, and the line and key that say so.

@@ -20,6 +20,7 @@ mod secret_files;
 mod secret_table;
 mod secrets;
 mod service;
+mod shared_volumes;
 mod variables;
 mod volumes;
 
@@ -49,8 +50,6 @@ struct Draft {
     ports: Vec<ports::Port>,
     /// Whether something shows that it speaks HTTP.
     gets_http: bool,
-    /// Whether it has no port, and is no worker either.
-    may_listen: bool,
     /// The services that its release command needs, by their names in the file.
     release_needs: Vec<String>,
     /// Whether the file turns off its image's health check.
@@ -60,8 +59,6 @@ struct Draft {
     /// The line of a `restart` that says otherwise.
     restart_line: Option<usize>,
     networks: BTreeSet<String>,
-    /// The volumes and folders that it uses, by their names in the file.
-    storage: Vec<LocatedText>,
     /// The text of the files that it mounts.
     mounted_text: String,
 }
@@ -102,7 +99,7 @@ pub(crate) fn read(
     build::share(&mut drafts);
     secrets::hide(&mut drafts, &mut project.variables.secrets);
     addresses::settle(&mut drafts, notes);
-    volumes::tell_shared(&drafts, notes);
+    shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {
         commands::finish(draft, &project.variables.secrets, notes);
     }

@@ -161,7 +161,13 @@ fn service(mut fields: Fields, name: Option<&str>, app: &mut App, notes: &mut No
         let mut text = |key: &str| volume.text(key).map(|said| said.text);
         let (name, id, path) = (text("name"), text("id"), text("path").unwrap_or_default());
         let name = name.or_else(|| id.filter(|id| !is_uuid(id))).unwrap_or_default();
-        service.volumes.push(Volume { line: volume.line, key: volume.path.clone(), name, path });
+        service.volumes.push(Volume {
+            line: volume.line,
+            key: volume.path.clone(),
+            name,
+            path,
+            ..Volume::default()
+        });
         volume.finish(&[("id", ""), ("scopes", ""), ("replica_index", "")], notes);
     }
     fields.finish(KEYS, notes);

@@ -68,6 +68,8 @@ pub struct DeployedApp {
     pub secrets: BTreeSet<String>,
     /// The service and the path of each volume.
     pub volumes: BTreeSet<(String, String)>,
+    /// The services that have volumes of their own.
+    pub volume_owners: BTreeSet<String>,
 }
 
 /// The values of the secrets that a manifest names, as far as the source has them.

@@ -142,7 +142,17 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
         service.env.iter().for_each(|variable| text += &setting(variable));
     }
     for volume in &service.volumes {
-        let _ = write!(text, "\n[[{table}.volume]]\nname = {}\n", quoted(&volume.name));
+        let owner = app.services.iter().find(|other| volume.owner.as_ref() == Some(&other.name));
+        let original = owner.and_then(|owner| owner.volumes.iter().find(|own| own.source == volume.source));
+        let _ = write!(text, "\n[[{table}.volume]]\nname = {}\n", quoted(&original.unwrap_or(volume).name));
+        if let Some(owner) = &volume.owner {
+            let _ = writeln!(
+                text,
+                "from = {}{}",
+                quoted(owner),
+                if volume.is_read_only { "\nread_only = true" } else { "" }
+            );
+        }
         if service.container.is_some() {
             let _ = writeln!(text, "path = {}", quoted(&volume.path));
         }

@@ -6,6 +6,7 @@ pub(crate) mod builds;
 pub(crate) mod bundles;
 pub(crate) mod ci;
 pub(crate) mod compose;
+mod compose_parity;
 mod deploy_and_hops;
 pub(crate) mod deploy_reports;
 pub(crate) mod deploying;

@@ -1,31 +1,15 @@
 //! Finds where services name each other, and from that, which of them listen and on which ports.
 //!
-//! Under Compose, each container can be reached on any port, by several names. Here a service has one name, and declares
-//! its ports.
+//! Under Compose, each container can be reached on any port, by several names. Here a service has one name. Its
+//! main port, if the file shows one, only decides when it is ready.
 
-use super::Draft;
 use super::ports::{self, Port};
+use super::{Draft, order};
 use crate::app::{Check, Probe, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::LocatedText;
 use std::ops::Range;
 
-/// Words in the names and commands of programs that take their work from elsewhere.
-const WORKERS: [&str; 13] = [
-    "worker",
-    "workers",
-    "celery",
-    "sidekiq",
-    "rqworker",
-    "beat",
-    "cron",
-    "clock",
-    "scheduler",
-    "queue",
-    "consumer",
-    "jobs",
-    "backup",
-];
 /// What stands before a host that is no part of a URL.
 const BEFORE_HOST: [&str; 8] =
     ["host=", "server=", "source=", "-h ", "--host ", "/dev/tcp/", "nc -z ", "tcp("];
@@ -40,14 +24,11 @@ struct Address {
 
 pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
     for at in 0..drafts.len() {
-        let mut is_named = false;
         for host in hosts(drafts, at) {
-            is_named |= follow(drafts, at, &host, notes);
+            follow(drafts, at, &host, notes);
         }
-        let name = drafts[at].name_in_source();
-        let mut dependencies = drafts.iter().flat_map(|draft| &draft.dependencies);
-        let is_needed = dependencies.any(|dependency| dependency.name == name && !dependency.waits_for_end);
-        listen(&mut drafts[at], is_named, is_needed, notes);
+        let is_awaited = is_awaited(drafts, at);
+        listen(&mut drafts[at], is_awaited, notes);
         // Edges need HTTP, but it is a guess: even an `http://` URL may stand for gRPC. Databases call nobody.
         if drafts.iter().enumerate().any(|(other, draft)| other != at && ports::of_store(draft).is_none()) {
             drafts[at].service.is_opaque = drafts[at].service.protocol == Protocol::Http;
@@ -77,6 +58,19 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
     }
 }
 
+/// Whether a service needs a port so that others can wait for it: a release command waits only for what it calls, and an
+/// image's health check applies to another command only if that has a port.
+fn is_awaited(drafts: &[Draft], at: usize) -> bool {
+    let draft = &drafts[at];
+    let needs_image_check = draft.service.checks.is_empty() && draft.words().next().is_some();
+    drafts.iter().enumerate().any(|(position, other)| {
+        let mut dependencies =
+            other.dependencies.iter().filter(|one| one.name == draft.name_in_source() && !one.waits_for_end);
+        dependencies
+            .any(|one| (one.waits_for_health && needs_image_check) || order::is_one_off(drafts, position))
+    })
+}
+
 /// All names of a service, with the aliases that `links` give it.
 fn hosts(drafts: &[Draft], at: usize) -> Vec<LocatedText> {
     let links = drafts.iter().flat_map(|draft| &draft.dependencies);
@@ -92,9 +86,8 @@ fn hosts(drafts: &[Draft], at: usize) -> Vec<LocatedText> {
     all
 }
 
-/// Finds the uses of one name of a service, takes their ports, and writes the service's own name there. Returns whether
-/// another service has one.
-fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes) -> bool {
+/// Finds the uses of one name of a service, takes their ports, and writes the service's own name there.
+fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes) {
     let (name, key) = (drafts[at].service.name.clone(), drafts[at].key.clone());
     let (is_alias, mut found) = (name != host.text, Vec::new());
     for (index, draft) in drafts.iter_mut().enumerate() {
@@ -125,7 +118,6 @@ fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes
     }
     draft.gets_http |= found.iter().any(|address| address.is_http);
     draft.ports.extend(found.iter().filter_map(|address| Some(Port::unpublished(host.line, address.port?))));
-    !found.is_empty()
 }
 
 /// Replaces a host in the variables, commands and checks of a service. Returns the addresses that had it.
@@ -200,18 +192,14 @@ fn find(text: &str, host: &str) -> Vec<Address> {
     text.match_indices(host).filter_map(address).collect()
 }
 
-/// Decides whether a service listens, also if nothing says on which port.
-fn listen(draft: &mut Draft, is_named: bool, is_needed: bool, notes: &mut Notes) {
+/// Decides whether a service has a main port. All its ports are reachable without one.
+fn listen(draft: &mut Draft, is_awaited: bool, notes: &mut Notes) {
     ports::settle(draft, notes);
-    let texts = draft.words().map(String::as_str).chain([draft.service.name.as_str()]);
-    let is_worker = texts
-        .flat_map(|text| text.split(|char: char| !char.is_alphanumeric()))
-        .any(|word| WORKERS.contains(&word));
     let (line, service) = (draft.service.line, &mut draft.service);
-    if !service.listens && (is_named || draft.gets_http || is_needed && !is_worker) {
+    if !service.listens && is_awaited {
         service.listens = true;
         service.protocol = if draft.gets_http { Protocol::Http } else { Protocol::Tcp };
-        let what = "others need it, but no port is named: it gets that of its image's `EXPOSE`, unless `expose` names one";
+        let what = "others wait for it, but no port is named: it gets that of its image's `EXPOSE`, unless `expose` names one";
         notes.assumed(line, &draft.key, what);
         if std::mem::take(&mut service.settings.read_only) {
             notes.lost(
@@ -221,7 +209,6 @@ fn listen(draft: &mut Draft, is_named: bool, is_needed: bool, notes: &mut Notes)
             );
         }
     }
-    draft.may_listen = !service.listens && !is_worker;
     match (draft.disables_check, service.listens && service.protocol != Protocol::Udp) {
         (true, true) => service.checks.push(Check::new(line, Probe::Tcp)),
         (true, false) => {

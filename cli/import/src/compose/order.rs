@@ -18,6 +18,7 @@ pub(super) struct Dependency {
     pub(super) alias: Option<LocatedText>,
     /// Whether it must have run to its end.
     pub(super) waits_for_end: bool,
+    pub(super) waits_for_health: bool,
 }
 
 pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
@@ -25,8 +26,9 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
     let path = table.path.clone();
     for entry in table.into_entries() {
         let mut own = Fields::of(entry.node, format!("{path}.{}", entry.key), notes);
-        let waits_for_end =
-            own.text("condition").is_some_and(|said| said.text == "service_completed_successfully");
+        let condition = own.text("condition").map(|said| said.text).unwrap_or_default();
+        let (waits_for_end, waits_for_health) =
+            (condition == "service_completed_successfully", condition == "service_healthy");
         if let Some(restart) = own.text("restart").filter(LocatedText::is_true) {
             notes.lost(
                 restart.line,
@@ -35,13 +37,25 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
             );
         }
         own.finish_except("x-", &[("required", "")], notes);
-        draft.dependencies.push(Dependency { line: entry.line, name: entry.key, alias: None, waits_for_end });
+        draft.dependencies.push(Dependency {
+            line: entry.line,
+            name: entry.key,
+            alias: None,
+            waits_for_end,
+            waits_for_health,
+        });
     }
     for LocatedText { text, line } in fields.take("links").map(Node::into_texts).unwrap_or_default() {
         let (name, alias) =
             text.split_once(':').map_or((text.as_str(), None), |(name, alias)| (name, Some(alias)));
         let alias = alias.map(|alias| LocatedText { text: alias.to_owned(), line });
-        draft.dependencies.push(Dependency { line, name: name.to_owned(), alias, waits_for_end: false });
+        draft.dependencies.push(Dependency {
+            line,
+            name: name.to_owned(),
+            alias,
+            waits_for_end: false,
+            waits_for_health: false,
+        });
     }
 }
 
@@ -75,7 +89,10 @@ pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
     let candidates: Vec<usize> = (0..drafts.len()).filter(is_candidate).collect();
     let (mut order, is_deploy) = (Vec::new(), notes.is_deploy());
     let is_next = |at: &usize, order: &[usize]| {
-        !order.contains(at) && needs(drafts, &drafts[*at]).all(|needed| order.contains(&needed))
+        let mut owners = drafts[*at].service.volumes.iter().flat_map(|volume| &volume.owner);
+        owners.all(|owner| order.iter().any(|earlier| drafts[*earlier].service.name == *owner))
+            && !order.contains(at)
+            && needs(drafts, &drafts[*at]).all(|needed| order.contains(&needed))
     };
     while let Some(next) = candidates.iter().find(|at| is_next(at, &order)) {
         order.push(*next);

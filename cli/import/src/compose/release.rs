@@ -14,10 +14,6 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
         if let Some(line) = draft.restart_line {
             notes.lost(line, &draft.key_of("restart"), keys::RESTART);
         }
-        if draft.may_listen {
-            let what = "nothing shows that it listens, so others can't reach it: if it does, name the port in `expose`";
-            notes.lost(draft.service.line, &draft.key, what);
-        }
     }
     let mut merged = Vec::new();
     for at in one_offs.iter().copied() {

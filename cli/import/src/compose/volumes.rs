@@ -75,12 +75,7 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>
             // It only keeps that mount from hiding a folder of the image, such as `node_modules`.
             Kind::Volume
                 if one.source.is_empty() && code.iter().any(|code| is_within(&one.path, &code.path)) => {}
-            Kind::Volume => {
-                if one.is_read_only {
-                    notes.lost(one.line, &key, "the volume is writable");
-                }
-                add_volume(draft, one, &key);
-            }
+            Kind::Volume => add_volume(draft, one, &key),
             Kind::Bind => bind(draft, one, &key, project, notes),
             Kind::Tmpfs => tmpfs(draft, (one.line, &key), &one.path, notes),
             Kind::Other => notes.todo(one.line, &key, "only volumes, files and folders can be mounted"),
@@ -130,13 +125,13 @@ fn long(item: Node, key: &str, notes: &mut Notes) -> Attachment {
 fn is_source_code(one: &Attachment, draft: &Draft, project: &Project<'_>) -> bool {
     let Some(Container::Build(build)) = &draft.service.container else { return false };
     let is_code = one.source == build.context || one.source == join(&build.context, "src");
-    one.kind == Kind::Bind && is_code && !had_volume(one, draft, project)
+    one.kind == Kind::Bind && is_code && !had_volume(&one.path, draft, project)
 }
 
 /// Whether the deployed service has a volume there. What is in the local folder today must not take it away.
-fn had_volume(one: &Attachment, draft: &Draft, project: &Project<'_>) -> bool {
+fn had_volume(path: &str, draft: &Draft, project: &Project<'_>) -> bool {
     let name = crate::names::name(draft.name_in_source(), usize::MAX).unwrap_or_default();
-    project.deployed.is_some_and(|app| app.volumes.contains(&(name, one.path.clone())))
+    project.deployed.is_some_and(|app| app.volumes.contains(&(name, path.to_owned())))
 }
 
 fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, notes: &mut Notes) {
@@ -166,7 +161,7 @@ fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, n
         notes.todo(*line, key, "a single file can't be writable: mount its folder instead");
     } else if !is_read_only
         && !is_file
-        && (is_data || !is_within(source, ".") || had_volume(one, draft, project))
+        && (is_data || !is_within(source, ".") || had_volume(&one.path, draft, project))
     {
         if kind == PathKind::Folder {
             notes.assumed(
@@ -227,10 +222,10 @@ fn add_volume(draft: &mut Draft, one: &Attachment, key: &str) {
         key: key.to_owned(),
         name: name.clone(),
         path: path.clone(),
+        source: source.clone(),
+        owner: None,
+        is_read_only: one.is_read_only,
     });
-    if !source.is_empty() {
-        draft.storage.push(LocatedText { text: source.clone(), line: *line });
-    }
 }
 
 fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut Notes) {
@@ -238,23 +233,5 @@ fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut 
         draft.service.settings.read_only = false;
         let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be read-only";
         notes.lost(line, key, what);
-    }
-}
-
-/// Tells of data that several containers share: here, each instance has volumes of its own.
-pub(super) fn tell_shared(drafts: &[Draft], notes: &mut Notes) {
-    let uses = || drafts.iter().flat_map(|draft| draft.storage.iter().map(move |used| (draft, used)));
-    for (draft, used) in uses().take(atoll_model::app::SERVICES_MAX * atoll_model::Volume::COUNT_MAX) {
-        let is_same =
-            |other: &LocatedText| is_within(&other.text, &used.text) || is_within(&used.text, &other.text);
-        let users = uses().filter(|(user, other)| user.key != draft.key && is_same(other)).count();
-        let mut mounts = drafts.iter().flat_map(|other| &other.service.settings.mounts);
-        let is_mounted = mounts.any(|mount| mount.source == used.text);
-        let is_twice = draft.storage.iter().filter(|other| other.text == used.text).count() > 1;
-        if users > 0 || is_mounted || is_twice || draft.service.scale.is_some_and(|(_, max)| max > 1) {
-            let what = "each instance gets a separate volume for each path, so these share no files: keep the volume in one \
-                        service, or use a database or an object store";
-            notes.todo(used.line, &draft.key_of("volumes"), what);
-        }
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn mounts(root: &mut Fields, services: &mut [Service], default: usize
             let names = names(&mut mount);
             let mut text = |key: &str| mount.text(key).map(|said| said.text).unwrap_or_default();
             let (name, path) = (text("source"), text("destination"));
-            let volume = Volume { line: mount.line, key: key.to_owned(), name, path };
+            let volume = Volume { line: mount.line, key: key.to_owned(), name, path, ..Volume::default() };
             mount.finish(MOUNT_KEYS, notes);
             for at in groups(&names, services, default) {
                 services[at].volumes.push(volume.clone());

@@ -278,7 +278,7 @@ fn what_an_app_can_t_do_without_stops_a_deploy() {
         ("image: a, cap_add: [CHOWN, NET_ADMIN]", "NET_ADMIN"),
         ("image: a, network_mode: host", "network of its own"),
         ("image: a, volumes: ['/var/run/docker.sock:/d.sock']", "container engine"),
-        ("image: a, volumes: ['shared:/a']", "share no files"),
+        ("image: a, volumes: ['own:/a'], deploy: { replicas: 2 }", "share no files"),
         ("image: a, volumes: ['./a.conf:/a.conf']", "does not exist"),
         ("image: a, volumes: ['.:/app']", "whole folder"),
         ("image: a, env_file: none.env", "is missing"),
@@ -295,6 +295,27 @@ fn what_an_app_can_t_do_without_stops_a_deploy() {
         let (_, import) = deployed(&text, &[("index.js", "")]);
         assert!(matches!(to_do(&import)[..], [only] if only.contains(words)), "{keys}: {:#?}", import.notes);
     }
+}
+
+#[test]
+fn a_shared_volume_gets_one_owner_and_keeps_it() {
+    let text = "services:
+  admin: { image: a, volumes: ['media:/m:ro'], deploy: { replicas: 2 } }
+  cron: { image: a, volumes: ['./data:/other', 'media:/m'], depends_on: [web] }
+  web: { image: a, volumes: ['./data:/data', 'media:/media'] }";
+    let with_data = DeployedApp { volume_owners: ["cron".to_owned()].into(), ..DeployedApp::default() };
+    for (app, owner, other) in [(DeployedApp::default(), "web", "cron"), (with_data, "cron", "web")] {
+        let (manifest, import) = imported(text, &[], Some(&app));
+        assert!(to_do(&import).is_empty() && service(&manifest, "admin").shared_volumes[0].read_only);
+        for spec in [other, "admin"].map(|name| service(&manifest, name)) {
+            assert_eq!(
+                (spec.shared_volumes[0].from.as_str(), spec.volume_owner_fault(service(&manifest, owner))),
+                (owner, None)
+            );
+        }
+    }
+    let (_, import) = deployed(&text.replace("'./data:/other'", "'own:/other'"), &[]);
+    assert!(to_do(&import)[0].contains("share no files"));
 }
 
 #[test]

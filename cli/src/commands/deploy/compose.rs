@@ -79,8 +79,12 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
         let spec = &revision["spec"];
-        let paths =
-            spec["volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["path"].as_str());
+        let paths = ["volumes", "shared_volumes"]
+            .iter()
+            .filter_map(|key| spec[key].as_array())
+            .flatten()
+            .filter_map(|volume| volume["path"].as_str());
+        found.app.volume_owners.extend(spec["volumes"].get(0).map(|_| service.clone()));
         found.app.volumes.extend(paths.clone().map(|path| (service.clone(), path.to_owned())));
         if found.region.is_none() || paths.count() > 0 {
             let mut regions = spec["regions"].as_object().into_iter().flatten();

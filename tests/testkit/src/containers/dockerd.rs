@@ -6,10 +6,11 @@ use std::process::{Child, Command};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// dockerd writes to /etc/docker, /opt and /run, whatever its options.
+/// dockerd writes to /etc/docker, /opt and /run, whatever its options. Its containers reach its name server by iptables.
 const START: &str = "mkdir upper work; echo {} >daemon.json
     mount -t overlay etc -o lowerdir=/etc,upperdir=upper,workdir=work /etc
     mount -t tmpfs none /opt; mount -t tmpfs none /run
+    ln -s $(command -v iptables-nft) iptables; PATH=$PWD:$PATH
     exec dockerd --config-file daemon.json -H unix://$PWD/s.sock --data-root $PWD/data --exec-root $PWD/x \\
         --iptables=false --bridge=none --exec-opt native.cgroupdriver=cgroupfs --default-ulimit nofile=1024:1024 \\
         --log-level error";

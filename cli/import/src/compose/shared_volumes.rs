@@ -1,0 +1,81 @@
+//! Volumes that several services mount. One of them becomes the owner, and the others mount them from it.
+
+use super::{Draft, order};
+use crate::DeployedApp;
+use crate::app::Volume;
+use crate::folder::is_within;
+use crate::notes::Notes;
+use std::cmp::Reverse;
+
+pub(super) fn settle(drafts: &mut [Draft], deployed: Option<&DeployedApp>, notes: &mut Notes) {
+    for at in 0..drafts.len() {
+        let owner = owner_for(drafts, at, deployed)
+            .filter(|owner| *owner != at)
+            .map(|owner| drafts[owner].service.name.clone());
+        for volume in &mut drafts[at].service.volumes {
+            volume.owner.clone_from(&owner);
+            if let Some(owner) = &owner {
+                let what = format!(
+                    "the volume belongs to `{owner}`, which starts first, and whose image alone fills a new volume"
+                );
+                notes.assumed(volume.line, &volume.key, what);
+            } else if volume.is_read_only {
+                notes.lost(volume.line, &volume.key, "the volume is writable");
+            }
+        }
+    }
+    refuse_unshared(drafts, notes);
+}
+
+fn has_replicas(draft: &Draft) -> bool {
+    draft.service.scale.is_some_and(|(_, max)| max > 1)
+}
+
+/// The best service that mounts all volumes of the one at `at`, which may be that one itself.
+fn owner_for(drafts: &[Draft], at: usize, deployed: Option<&DeployedApp>) -> Option<usize> {
+    let service = &drafts[at].service;
+    let candidates = drafts.iter().enumerate().filter(|(position, other)| {
+        let mounts = |volume: &Volume| {
+            !volume.source.is_empty() && other.service.volumes.iter().any(|own| own.source == volume.source)
+        };
+        service.volumes.iter().all(mounts)
+            && other.service.settings.read_only == service.settings.read_only
+            && !has_replicas(other)
+            && !order::is_one_off(drafts, *position)
+    });
+    let best = candidates.max_by_key(|(position, Draft { service: other, .. })| {
+        // The data of a deployed owner would stay behind.
+        let has_data = deployed.is_some_and(|app| app.volume_owners.contains(&other.name));
+        let writable = other.volumes.iter().filter(|volume| !volume.is_read_only).count();
+        let dependents = drafts
+            .iter()
+            .filter(|draft| order::needs(drafts, draft).any(|needed| needed == *position))
+            .count();
+        (has_data, other.volumes.len(), writable, dependents, Reverse(&other.name))
+    });
+    best.map(|(position, _)| position)
+}
+
+/// Tells of data that containers share under Compose, and would not share here.
+fn refuse_unshared(drafts: &[Draft], notes: &mut Notes) {
+    let all = drafts.iter().flat_map(|draft| draft.service.volumes.iter().map(move |volume| (draft, volume)));
+    let named = all.filter(|(_, volume)| !volume.source.is_empty());
+    let named = Vec::from_iter(named.take(atoll_model::app::SERVICES_MAX * atoll_model::Volume::COUNT_MAX));
+    for (draft, Volume { source, owner, line, key, .. }) in &named {
+        let overlaps = named.iter().any(|(user, other)| {
+            user.key != draft.key
+                && other.owner.is_none()
+                && (is_within(&other.source, source) || is_within(source, &other.source))
+        });
+        let is_uploaded = drafts
+            .iter()
+            .flat_map(|other| &other.service.settings.mounts)
+            .any(|mount| mount.source == *source);
+        let is_twice = draft.service.volumes.iter().filter(|other| other.source == *source).count() > 1;
+        if is_twice || (owner.is_none() && (overlaps || is_uploaded || has_replicas(draft))) {
+            let what = "these would share no files: use named volumes, and let one service without replicas mount every \
+                        volume of those that share any, each once";
+            notes.todo(*line, key, what);
+        }
+    }
+}

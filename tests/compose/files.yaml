@@ -1,0 +1,21 @@
+# differs: reader /etc/setting.conf writable | uploaded, and read-only
+services:
+  writer:
+    build: .
+    user: "70:70"
+    volumes: ["media:/owned", "seeded:/seeded"]
+    environment: { WRITES: /owned/new, FILES: /owned /owned/file /owned/more /seeded /seeded/file }
+  worker:
+    build: .
+    user: "70:70"
+    volumes: ["media:/media"]
+    depends_on: [writer]
+    environment: { WRITES: /media/more, FILES: /media/new }
+  reader:
+    build: .
+    volumes: ["media:/www:ro", "./setting.conf:/etc/setting.conf"]
+    depends_on: [writer]
+    secrets: [token]
+    environment: { FILES: /www/new /www/file /etc/setting.conf /run/secrets/token }
+volumes: { media: , seeded: }
+secrets: { token: { file: setting.conf } }
