@@ -1,7 +1,7 @@
 //! The store's desired state, as the planner needs it. Read in full once; later reads cover only what changed.
 
 use super::baselines::ErrorScope;
-use super::plan::{DesiredService, PlacedInstance, Target};
+use super::plan::{DesiredService, PlacedInstance, ServerKind, Target};
 use super::scaling::Share;
 use crate::apps::history;
 use crate::apps::volume_order::VolumeOrder;
@@ -258,6 +258,7 @@ impl DesiredState {
                 grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
                 has_volumes: !revision.spec.volumes.is_empty(),
                 may_cluster: revision.spec.network_identity,
+                server_kind: ServerKind::of(&revision.spec),
                 requirements: Requirements::of(&revision.spec),
                 stops_first: fencing::stops_first(&revision.spec) || fails_alone,
                 regions: effective_regions::relocate(

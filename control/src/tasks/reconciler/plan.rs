@@ -7,6 +7,9 @@
 
 mod data;
 mod repair;
+mod turns;
+
+pub(crate) use turns::ServerKind;
 
 use super::memory::ObservationHistory;
 use crate::config::Timing;
@@ -16,6 +19,7 @@ use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
 use repair::Repair;
 use std::collections::{BTreeMap, BTreeSet};
+use turns::Turns;
 
 /// A service, with its desired state and its placements.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +57,8 @@ pub(crate) struct Target {
     pub has_volumes: bool,
     /// Whether the instances of all regions can form a cluster, so that only one with volumes may pause at a time.
     pub may_cluster: bool,
+    /// It takes turns with the services of its app that have the same.
+    pub server_kind: Option<ServerKind>,
     pub requirements: Requirements,
     /// The host of its shared volumes, once their owner has been placed.
     pub volume_host: Option<NodeName>,
@@ -146,7 +152,16 @@ pub(crate) fn plan<'a>(
     situation: &Situation<'_>,
 ) -> Vec<Action> {
     let mut load = PlannedLoad { now: load, situation: *situation, schedulers: BTreeMap::new() };
-    wanted.into_iter().flat_map(|service| plan_service(service, situation, &mut load)).collect()
+    let services = Vec::from_iter(wanted);
+    let (mut turns, mut all) = (Turns::new(&services, situation), Vec::new());
+    for service in services {
+        let actions = plan_service(service, turns.allows(service), situation, &mut load);
+        if actions.iter().any(|action| matches!(action, Action::Place { .. })) {
+            turns.take(service);
+        }
+        all.extend(actions);
+    }
+    all
 }
 
 /// Whether a service is as wanted, so that it needs no look until something changes.
@@ -177,6 +192,7 @@ pub(crate) fn is_at_rest(service: &DesiredService, situation: &Situation<'_>) ->
 
 fn plan_service(
     service: &DesiredService,
+    has_turn: bool,
     situation: &Situation<'_>,
     load: &mut PlannedLoad<'_>,
 ) -> Vec<Action> {
@@ -242,7 +258,7 @@ fn plan_service(
             None => false,
         };
         if has_volumes && !stops_first {
-            let (has_turn, count) = (pausing.iter().all(|other| *other == region), actions.len());
+            let (has_turn, count) = (has_turn && pausing.iter().all(|other| *other == region), actions.len());
             if !has_placed {
                 here.replace_with_data(service, want as usize, has_turn, situation, &mut actions);
             }

@@ -130,6 +130,7 @@ impl Simulation {
                 stops_first: self.stops_first,
                 has_volumes: self.has_volumes,
                 may_cluster: self.may_cluster,
+                server_kind: None,
                 volume_host: None,
                 requirements: Requirements::new(Runtime::Container),
                 regions,

@@ -1,10 +1,12 @@
 //! The handover of volumes from one instance to the next, in virtual time.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use super::plan::{Action, DesiredService, ServerKind, load_of, plan};
 use super::simulation::{Behaviour, Simulation, regions};
 use super::verdict::Verdict;
 use crate::state::store::objects::Cause;
-use atoll_model::ObjectId;
+use atoll_model::{ObjectId, ServiceSpec, Volume};
+use std::collections::BTreeSet;
 
 /// A database whose first revision runs.
 fn database(instances: u32) -> Simulation {
@@ -65,6 +67,39 @@ fn a_cluster_across_regions_keeps_its_quorum() {
         assert_eq!(cause.is_none(), succeeds, "{cause:?}");
         simulation.until(60_000, |s| serving(s) == 5);
     }
+}
+
+#[test]
+fn services_that_run_the_same_server_take_turns() {
+    let member = |simulation: &Simulation, name: &str, port| {
+        let spec = ServiceSpec {
+            run: vec!["server".to_owned()],
+            port: Some(port),
+            network_identity: true,
+            volumes: vec![Volume { name: "data".parse().unwrap(), path: None, size_bytes: None }],
+            ..ServiceSpec::default()
+        };
+        let mut service = DesiredService { cluster: name.parse().unwrap(), ..simulation.wanted() };
+        service.target.as_mut().unwrap().server_kind = ServerKind::of(&spec);
+        service
+    };
+    let replaced = |simulation: &Simulation, services: &[DesiredService]| {
+        let actions = plan(services, &load_of(services), &simulation.situation(&BTreeSet::new()));
+        Vec::from_iter(actions.into_iter().filter_map(|action| {
+            if let Action::Place { cluster, .. } = action { Some(cluster.to_string()) } else { None }
+        }))
+    };
+    let mut simulation = database(1);
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    let services = [("o/a/one", 1), ("o/a/two", 1), ("o/a/other", 2), ("o/b/two", 1)]
+        .map(|(name, port)| member(&simulation, name, port));
+    assert_eq!(replaced(&simulation, &services), ["o/a/one", "o/a/other", "o/b/two"]);
+
+    // `two` has begun, while `one` still has its old instance.
+    let waiting = services[0].clone();
+    simulation.step();
+    let busy = member(&simulation, "o/a/two", 1);
+    assert_eq!(replaced(&simulation, &[waiting, busy]), [""; 0]);
 }
 
 #[test]
