@@ -132,6 +132,7 @@ fn described(cluster: &Cluster) -> ServiceLookup {
         protocol: cluster.protocol.as_str().to_owned(),
         port: cluster.port,
         ports: cluster.ports.clone(),
+        external: cluster.outside.is_some(),
         regions: cluster.regions.iter().map(ToString::to_string).collect(),
         ..ServiceLookup::default()
     }

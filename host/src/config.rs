@@ -77,6 +77,9 @@ pub struct Config {
     pub egress_loopback: bool,
     /// Addresses of the platform.
     pub egress_refused: Vec<SocketAddr>,
+    /// TCP ports of an instance's 127.0.0.1 that lead to this machine's, unless its program listens there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub egress_loopback_ports: Vec<u16>,
     /// Names and networks that no service may reach through its sidecar.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub egress_deny: Vec<EgressRule>,
@@ -238,6 +241,7 @@ impl Default for Config {
             egress_networks: Vec::new(),
             egress_loopback: false,
             egress_refused: Vec::new(),
+            egress_loopback_ports: Vec::new(),
             egress_deny: Vec::new(),
             sandbox: SandboxMode::Auto,
             vm: None,

@@ -19,7 +19,7 @@ use crate::telemetry::Telemetry;
 use crate::telemetry::commands::CommandTap;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
-use atoll_process::network::{connect, connect_udp};
+use atoll_process::network::{PortBinding, connect, connect_udp};
 use atoll_protocols::database::Sender;
 use atoll_proxy::forward::backend::{NoResponse, SourceAddress};
 use atoll_proxy::http::answer;
@@ -30,7 +30,7 @@ use atoll_proxy::http::upgrade::Upgrade;
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::sample::LogSampler;
 use atoll_proxy::{Body, Exchange, Handler, LoggedRequest, ProxyMetrics};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
 use scale_to_zero::{ActiveRequests, ScaleToZero};
 use std::any::Any;
@@ -40,6 +40,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+
+/// How often a held call tries a port that is still closed.
+const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The only platform fields that the instance gets, and only on public requests.
 const SHOWN: [HeaderName; 5] =
@@ -191,12 +194,41 @@ impl Inbound {
         if serving.rest.takes_over { serving.limits.handover_hold() } else { serving.limits.hold() }
     }
 
-    async fn admit(&self, fields: &HeaderMap) -> Result<InFlight, Failure> {
+    /// The members of a cluster must meet before they are healthy. So during a handover, a service's call to a further
+    /// port waits only until that port is open.
+    async fn until_port_opens(
+        &self,
+        from: Ipv4Addr,
+        port: InboundPort,
+        payload: PayloadKind,
+    ) -> Result<(), Reason> {
+        let is_further = || {
+            let serving = self.serving.borrow();
+            serving
+                .port(port)
+                .is_some_and(|(address, _)| serving.address.is_none_or(|main| main.port() != address.port()))
+        };
+        let opens = async {
+            while !is_further()
+                || (payload != PayloadKind::Datagrams && self.probe(from, port).await.is_err())
+            {
+                tokio::time::sleep(PORT_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            awake = self.rest.until_awake(self.hold()) => awake,
+            () = opens => Ok(()),
+        }
+    }
+
+    async fn admit(&self, fields: &HeaderMap, is_port_open: bool) -> Result<InFlight, Failure> {
         if self.is_draining.get() {
             return Err(unsent(Reason::Draining));
         }
         let hold = self.hold();
-        self.rest.until_awake(hold).await.map_err(unsent)?;
+        if !is_port_open {
+            self.rest.until_awake(hold).await.map_err(unsent)?;
+        }
         let is_last_resort = fields.contains_key(headers::LAST_RESORT);
         self.load.admit(is_last_resort, self.rest.patience(hold)).await.map_err(unsent)
     }
@@ -237,11 +269,22 @@ impl Inbound {
         let (source, carried, port) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
         let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
-        if carried == PayloadKind::Probe {
-            return boxed(|| self.probe(from, port)).await;
+        match carried {
+            PayloadKind::Probe => return boxed(|| self.probe(from, port)).await,
+            PayloadKind::PortQuery { is_udp } => {
+                return Ok(boxed(|| self.query_port(from, port, is_udp)).await);
+            }
+            PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
         }
         let present = self.presence.enter();
-        let in_flight = (self.admit(&head.headers).await?, present);
+        let may_be_peer = port != InboundPort::Main && source != Source::Public && {
+            let serving = self.serving.borrow();
+            serving.rest.takes_over && serving.own_address.is_some()
+        };
+        if may_be_peer {
+            boxed(|| self.until_port_opens(from, port, carried)).await.map_err(unsent)?;
+        }
+        let in_flight = (self.admit(&head.headers, may_be_peer).await?, present);
         let adaptive = self.adaptive.borrow().clone().filter(|_| port == InboundPort::Main);
         let slot = match &adaptive {
             Some(limit) => {
@@ -279,7 +322,7 @@ impl Inbound {
             Some(slot) => boxed(|| slot.hold(upload, sending)).await?,
             None => sending.await.map_err(|failure| match port {
                 // A closed port that nobody has promised says nothing about the instance's health.
-                InboundPort::Undeclared(_) if !failure.sent => Failure::from(DenyCause::Port),
+                InboundPort::Undeclared { .. } if !failure.sent => Failure::from(DenyCause::Port),
                 _ => failure.into(),
             })?,
         };
@@ -332,6 +375,24 @@ impl Inbound {
         }
     }
 
+    /// Answers 200 if the program listens at an undeclared port that is not its main one, and otherwise 204.
+    async fn query_port(&self, from: Ipv4Addr, port: InboundPort, is_udp: bool) -> Response<Body> {
+        let (main, network) = {
+            let serving = self.serving.borrow();
+            (serving.address.map(|address| address.port()), serving.network.clone())
+        };
+        let is_open = match port {
+            InboundPort::Undeclared { number, .. } if main != Some(number) => match is_udp {
+                true => network.is_some_and(|network| network.udp_binding(number) == PortBinding::Open),
+                false => self.probe(from, port).await.is_ok(),
+            },
+            _ => false,
+        };
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = if is_open { StatusCode::OK } else { StatusCode::NO_CONTENT };
+        response
+    }
+
     /// Exchanges datagrams with the instance.
     async fn pass_flow(
         &self,
@@ -362,11 +423,15 @@ impl Handler for Inbound {
     fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
         async move {
             let asked = LoggedRequest::of(exchange.request.headers());
-            let pending = self.pending(&mut exchange);
+            let (is_query, pending) = (PayloadKind::is_query(&exchange.request), self.pending(&mut exchange));
             let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
             let mut answered = self.forward(&mut exchange).await;
             HopSpan::follow(span, &mut answered, 1);
             let mut response = match answered {
+                Ok(response) if is_query => {
+                    pending.ignore();
+                    response
+                }
                 Ok(mut response) => {
                     pending.respond(&mut response);
                     response

@@ -73,7 +73,10 @@ pub(crate) enum InboundPort {
     /// An index of [`InboundConfig::ports`].
     Named(usize),
     /// A number that the manifest does not have.
-    Undeclared(u16),
+    Undeclared {
+        number: u16,
+        is_http: bool,
+    },
 }
 
 impl InboundConfig {
@@ -85,8 +88,9 @@ impl InboundConfig {
                 let (_, named) = self.ports.get(index)?;
                 (SocketAddr::new(self.address?.ip(), named.port), named.protocol)
             }
-            InboundPort::Undeclared(number) => {
-                ((self.network.as_ref().and(self.own_address)?, number).into(), Protocol::Tcp)
+            InboundPort::Undeclared { number, is_http } => {
+                let protocol = if is_http { Protocol::Http } else { Protocol::Tcp };
+                ((self.network.as_ref().and(self.own_address)?, number).into(), protocol)
             }
         })
     }

@@ -177,6 +177,8 @@ impl Layout {
             nodes.push(host);
         }
         let own: Vec<SocketAddr> = nodes.iter().flat_map(NodePlan::listens).collect();
+        // Apps request their own URL, whose name under `.localhost` stands for 127.0.0.1.
+        let public_address = public.first().map(|(.., https)| *https);
         for node in &mut nodes {
             if node.config.roles.has(Role::Edge) {
                 node.config.edge.outside_loopback = true;
@@ -190,7 +192,9 @@ impl Layout {
             }
             if node.config.roles.has(Role::Host) {
                 node.config.host.egress_loopback = true;
-                node.config.host.egress_refused.clone_from(&own);
+                node.config.host.egress_refused =
+                    own.iter().copied().filter(|address| Some(*address) != public_address).collect();
+                node.config.host.egress_loopback_ports.extend(public_address.map(|address| address.port()));
             }
         }
         let addresses = build.ports.given().clone();

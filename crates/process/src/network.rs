@@ -9,6 +9,9 @@ pub mod inbound;
 pub mod launcher;
 mod netlink;
 mod routes;
+mod socket_table;
+
+pub use socket_table::PortBinding;
 
 use crate::Stat;
 use helper::Helper;
@@ -85,10 +88,15 @@ impl NetworkNamespace {
     }
 
     /// Leads all traffic that leaves this network to the returned sockets. `identity` is the instance's own address.
+    /// Connections to `loopback_ports` of 127.0.0.1 are captured too.
     ///
     /// # Errors
     /// When the namespace can't be entered, the kernel lacks something, or the sockets are open already.
-    pub fn capture(&self, identity: Option<Ipv4Addr>) -> io::Result<capture::CaptureSockets> {
+    pub fn capture(
+        &self,
+        identity: Option<Ipv4Addr>,
+        loopback_ports: &[u16],
+    ) -> io::Result<capture::CaptureSockets> {
         // Its rules would cut this machine off.
         let own = std::fs::metadata("/proc/self/ns/net")?;
         if self.id == (own.dev(), own.ino()) {
@@ -97,7 +105,7 @@ impl NetworkNamespace {
         // Each connection takes two descriptors here, and the usual soft limit is 1024.
         let files = getrlimit(Resource::Nofile);
         let _fewer = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).is_err();
-        capture::install(|kind| self.socket_of(kind), identity)
+        capture::install(|kind| self.socket_of(kind), identity, loopback_ports)
     }
 
     fn socket_of(&self, kind: SocketKind) -> io::Result<OwnedFd> {

@@ -75,17 +75,22 @@ pub(super) fn authorize_request(
     let carried = PayloadKind::by(head);
     let (port, protocol) = match head.headers.get(headers::PORT) {
         None => (InboundPort::Main, serving.protocol),
-        Some(asked) => asked
-            .to_str()
-            .ok()
-            .and_then(|asked| further_port(asked, &source, serving))
-            .ok_or(DenyCause::Port)?,
+        Some(asked) => {
+            match asked.to_str().ok().and_then(|asked| further_port(asked, carried, &source, serving)) {
+                Some(found) => found,
+                None if matches!(carried, PayloadKind::PortQuery { .. }) => {
+                    (InboundPort::Main, serving.protocol)
+                }
+                None => return Err(DenyCause::Port),
+            }
+        }
     };
     let suits = match carried {
         PayloadKind::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
         PayloadKind::Bytes => protocol == Protocol::Tcp,
         PayloadKind::Datagrams => matches!(protocol, Protocol::Tcp | Protocol::Udp),
         PayloadKind::Probe => protocol.is_http(),
+        PayloadKind::PortQuery { .. } => true,
     };
     if !suits {
         return Err(DenyCause::Protocol);
@@ -102,10 +107,12 @@ pub(super) fn authorize_request(
         _ => None,
     };
     let asked = match carried {
+        // Rules that list requests are about declared ports.
+        PayloadKind::Http if matches!(port, InboundPort::Undeclared { .. }) => Operation::Bytes,
         PayloadKind::Http => Operation::Http { method: head.method.as_str(), path: normal.as_ref() },
         PayloadKind::Bytes | PayloadKind::Datagrams => Operation::Bytes,
         // It tells no more than a gateway's lookup, which the whole organization may use.
-        PayloadKind::Probe => {
+        PayloadKind::Probe | PayloadKind::PortQuery { .. } => {
             let is_of_org = matches!(&source, Source::Service(caller) if caller.org == *org);
             return if is_of_org { Ok((source, carried, port)) } else { Err(DenyCause::Protocol) };
         }
@@ -118,13 +125,20 @@ pub(super) fn authorize_request(
 }
 
 /// Finds a port by its name. With a network identity, the app's own services can also give any number.
-fn further_port(asked: &str, source: &Source, serving: &InboundConfig) -> Option<(InboundPort, Protocol)> {
+fn further_port(
+    asked: &str,
+    payload: PayloadKind,
+    source: &Source,
+    serving: &InboundConfig,
+) -> Option<(InboundPort, Protocol)> {
     if let Some(index) = serving.ports.iter().position(|(name, _)| name.as_str() == asked) {
         return Some((InboundPort::Named(index), serving.ports[index].1.protocol));
     }
     let is_sibling = matches!(source, Source::Service(caller) if caller.app == serving.cluster.app);
     let number = asked.parse().ok().filter(|_| is_sibling && serving.own_address.is_some())?;
-    Some((InboundPort::Undeclared(number), Protocol::Tcp))
+    // The forward proxy has read a request; all other callers send a byte stream.
+    let is_http = payload == PayloadKind::Http;
+    Some((InboundPort::Undeclared { number, is_http }, if is_http { Protocol::Http } else { Protocol::Tcp }))
 }
 
 /// What a request carries.
@@ -135,12 +149,23 @@ pub(super) enum PayloadKind {
     Datagrams,
     /// Nothing: the caller asks whether the program listens.
     Probe,
+    /// Nothing: the caller asks whether an undeclared port has a listener of its own.
+    PortQuery {
+        is_udp: bool,
+    },
 }
 
 impl PayloadKind {
+    /// Whether a request is a question to the sidecar, and so says nothing about the program.
+    pub(super) fn is_query<B>(request: &http::Request<B>) -> bool {
+        request.method() == http::Method::OPTIONS && request.headers().contains_key(headers::PROTOCOL)
+    }
+
     fn by(head: &request::Parts) -> Self {
         match only(&head.headers, &headers::PROTOCOL) {
             Some("tcp") if head.method == http::Method::OPTIONS => Self::Probe,
+            Some(headers::TCP_PORT_QUERY) => Self::PortQuery { is_udp: false },
+            Some(headers::UDP_PORT_QUERY) => Self::PortQuery { is_udp: true },
             Some("tcp") => Self::Bytes,
             Some("udp") => Self::Datagrams,
             _ => Self::Http,

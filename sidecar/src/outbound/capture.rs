@@ -9,11 +9,11 @@ mod packet;
 mod resolver;
 
 use super::http::Caller;
-use super::mesh::ServicePort;
+use super::http::egress::HOST_NAME;
 use super::names::MeshName;
 use addresses::{AddressBook, Target};
-use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
+use atoll_process::network::PortBinding;
 use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::listen::ConnectionCap;
@@ -61,6 +61,9 @@ struct CapturedNetwork {
     queries: ConnectionCap,
     /// A raw socket, which the standard library's type for datagrams can use.
     injector: UdpSocket,
+    /// Sends a SYN to the program's own listener. `None` unless ports of 127.0.0.1 lead to the host.
+    bypass_injector: Option<UdpSocket>,
+    namespace: NetworkNamespace,
 }
 
 /// What an address stands for.
@@ -89,10 +92,12 @@ impl Capture {
         let addresses = AddressBook::load(network.names_file.as_ref(), &self.caller.own);
         let selector = format!("{}.{}", state.hostname, state.region).parse().ok();
         let own_name = selector.map(|selector| MeshName::from(self.caller.own.clone()).with(selector));
+        let loopback_ports =
+            Vec::from_iter(network.loopback_ports.iter().filter_map(|port| u16::try_from(*port).ok()));
         let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
-        if let Err(cause) = namespace
-            .and_then(|namespace| self.start(&namespace, own_name, NetworkIdentity::of(state), addresses))
-        {
+        if let Err(cause) = namespace.and_then(|namespace| {
+            self.start(namespace, own_name, NetworkIdentity::of(state), addresses, &loopback_ports)
+        }) {
             error!(pid = first.pid, %cause, "the instance's network can't be set up");
             self.error = Some(cause.to_string());
         }
@@ -100,12 +105,14 @@ impl Capture {
 
     fn start(
         &mut self,
-        namespace: &NetworkNamespace,
+        namespace: NetworkNamespace,
         own_name: Option<MeshName>,
         identity: Option<NetworkIdentity>,
         addresses: AddressBook,
+        loopback_ports: &[u16],
     ) -> io::Result<()> {
-        let sockets = namespace.capture(identity.as_ref().map(|identity| identity.address))?;
+        let sockets =
+            namespace.capture(identity.as_ref().map(|identity| identity.address), loopback_ports)?;
         let network = Rc::new(CapturedNetwork {
             caller: Rc::clone(&self.caller),
             limits: Rc::clone(&self.limits),
@@ -115,6 +122,8 @@ impl Capture {
             connections: ConnectionCap::new(CONNECTIONS_MAX),
             queries: ConnectionCap::new(QUERIES_MAX),
             injector: sockets.injector.into(),
+            bypass_injector: sockets.bypass_injector.map(Into::into),
+            namespace,
         });
         let syn_log = tokio::net::UdpSocket::from_std(sockets.syn_log.into())?;
         let listener = tokio::net::TcpListener::from_std(sockets.listener)?;
@@ -135,24 +144,6 @@ impl Capture {
 }
 
 impl CapturedNetwork {
-    /// With a network identity, a service without a healthy instance is reached at one that starts, as under Docker: the
-    /// members of a cluster must meet before they are healthy.
-    async fn service_port(&self, name: &MeshName, port: u16, transport: Protocol) -> Option<ServicePort> {
-        let mut found = self.caller.mesh.lookup_port(name.clone(), port, transport).await?;
-        if !found.is_open
-            && self.identity.is_some()
-            && let Ok(Some((instances, _))) = Box::pin(self.caller.mesh.instances(name)).await
-            && !instances.is_empty()
-        {
-            found.target.name = instances[rand::random_range(..instances.len())].clone();
-            if found.protocol.is_http() {
-                // Unlike a connection of requests, a byte stream ends with its instance.
-                (found.protocol, found.target.port) = (transport, Some(port.to_string()));
-            }
-        }
-        Some(found)
-    }
-
     /// Learns which instance has an address that the program knows from a peer. Returns false if it leads nowhere.
     async fn locate(&self, address: Ipv4Addr) -> bool {
         if !is_instance_address(address) || self.addresses.borrow().target(address).is_some() {
@@ -172,8 +163,25 @@ impl CapturedNetwork {
         {
             return OriginalDestination::Resolver;
         }
+        if *address.ip() == Ipv4Addr::LOCALHOST {
+            return OriginalDestination::Target(Target::Host(HOST_NAME.to_owned()));
+        }
         let named = self.addresses.borrow().target(*address.ip()).cloned();
         OriginalDestination::Target(named.unwrap_or_else(|| Target::Host(address.ip().to_string())))
+    }
+
+    /// Passes a connection to 127.0.0.1 on to the program, if that listens there. Returns whether it has.
+    fn bypass(&self, syn: &packet::Syn) -> bool {
+        let (ip, port) = (*syn.destination.ip(), syn.destination.port());
+        let is_own = |_: &&UdpSocket| {
+            ip == Ipv4Addr::LOCALHOST && self.namespace.tcp_binding(port) != PortBinding::Unbound
+        };
+        // The client repeats a SYN that is lost.
+        self.bypass_injector
+            .as_ref()
+            .filter(is_own)
+            .map(|socket| socket.send_to(&syn.replay(), (ip, 0)))
+            .is_some()
     }
 
     /// Sends an IP packet into the network. One that is lost is sent again by its protocol, or was a datagram.

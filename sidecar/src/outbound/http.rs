@@ -99,18 +99,18 @@ impl Caller {
         }
     }
 
-    /// Where a request on the forward proxy goes; `None`: out of the mesh. Any port but a named one is the main one.
+    /// Where a request on the forward proxy goes; `None`: out of the mesh.
     async fn proxied_target(&self, host: &str, port: u16) -> Option<CallTarget> {
         let name = self.mesh_name(host)?;
         let is_certain = host.contains('.') && name.selector.is_none();
         if port == 80 && is_certain && !self.egress.borrow().is_isolated() {
             return Some(CallTarget { name, port: None });
         }
-        let found = match Box::pin(self.mesh.lookup(&name)).await {
-            Ok(None) if !is_certain => return None,
-            found => found.ok().flatten().and_then(|found| found.port(name.clone(), port)),
-        };
-        Some(found.map_or(CallTarget { name, port: None }, |found| found.target))
+        match Box::pin(self.mesh.lookup(&name)).await {
+            Ok(None) if !is_certain => None,
+            Ok(Some(status)) => Some(Box::pin(self.mesh.proxied_port(&status, name, port)).await),
+            _ => Some(CallTarget { name, port: None }),
+        }
     }
 
     pub(super) async fn call(&self, target: &CallTarget, mut exchange: Exchange) -> Response<Body> {

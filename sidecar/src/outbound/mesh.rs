@@ -2,12 +2,13 @@
 //! otherwise through a gateway.
 
 mod lookup;
+mod ports;
 
 pub(crate) use lookup::ServicePort;
 
 use super::gateways::Gateways;
 use atoll_identity::Identity;
-use atoll_model::{ClusterName, Hop, InstanceSelector, Reason};
+use atoll_model::{AppName, ClusterName, Hop, InstanceSelector, Reason};
 use atoll_proxy::forward::instances::{self, EjectedInstances, InstanceFilter, Sidecars};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
@@ -19,6 +20,7 @@ use atoll_routing::retry::RetryDecision;
 use atoll_wire::sidecar::{self, SidecarState};
 use http::Response;
 use lookup::ServicePorts;
+use ports::PortCache;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -57,6 +59,9 @@ pub(crate) struct Mesh {
     called: RefCell<BTreeMap<ClusterName, CalledService>>,
     wants: RefCell<BTreeSet<String>>,
     region: RefCell<String>,
+    /// The app of the instance, if that has a network identity.
+    identity_app: RefCell<Option<AppName>>,
+    ports: PortCache,
     pub(crate) counts: Counts,
 }
 
@@ -69,6 +74,8 @@ impl Mesh {
             called: RefCell::default(),
             wants: RefCell::default(),
             region: RefCell::default(),
+            identity_app: RefCell::default(),
+            ports: PortCache::default(),
             counts: Counts::default(),
         }
     }
@@ -77,6 +84,8 @@ impl Mesh {
     pub(crate) fn update(&self, state: &SidecarState) {
         self.gateways.update(&state.gateways);
         self.region.borrow_mut().clone_from(&state.region);
+        let own = crate::state::own_address(state).and_then(|_| state.cluster.parse::<ClusterName>().ok());
+        self.identity_app.replace(own.map(|own| own.app));
         self.sidecars.set_zone(&state.zone);
         let before = self.called.borrow();
         let named = state.calls.iter().filter_map(|call| match call.cluster.parse::<ClusterName>() {

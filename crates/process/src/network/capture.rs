@@ -26,6 +26,8 @@ pub const DOCKER_RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const CAPTURE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 1);
 /// Marks a SYN that may reach the listener.
 const ADMITTED: u32 = 1;
+/// Marks a SYN for 127.0.0.1 that goes to the program after all.
+const BYPASS: u32 = 2;
 const BACKLOG: i32 = 4096;
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 /// Enough for the headers of IP and TCP with all their options.
@@ -44,6 +46,8 @@ pub struct CaptureSockets {
     pub datagrams: std::net::UdpSocket,
     /// Sends whole IP packets into the namespace. A SYN from here reaches the listener.
     pub injector: OwnedFd,
+    /// The same, but a SYN to a captured port of 127.0.0.1 reaches the program. `None` without such ports.
+    pub bypass_injector: Option<OwnedFd>,
 }
 
 /// Sets the namespace up in which `socket` makes sockets. It may have been set up before. `identity` is the
@@ -51,13 +55,14 @@ pub struct CaptureSockets {
 pub(super) fn install(
     socket: impl Fn(SocketKind) -> io::Result<OwnedFd>,
     identity: Option<Ipv4Addr>,
+    loopback_ports: &[u16],
 ) -> io::Result<CaptureSockets> {
     let step =
         |what: &'static str| move |cause: io::Error| io::Error::new(cause.kind(), format!("{what}: {cause}"));
     routes::install(&socket(SocketKind::Route)?, identity.unwrap_or(SHARED_ADDRESS), identity.is_some())
         .map_err(step("its routes"))?;
     let syn_log = socket(SocketKind::Netfilter)?;
-    let (batch, count) = rules(identity);
+    let (batch, count) = rules(identity, loopback_ports);
     request(&syn_log, &batch, count)
         .map_err(step("its nftables rules, which need nft_tproxy and nft_log"))?;
     request(&syn_log, &subscription(), 1).map_err(step("nfnetlink_log"))?;
@@ -73,9 +78,17 @@ pub(super) fn install(
     SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     nix::sys::socket::setsockopt(&datagrams, nix::sys::socket::sockopt::Ipv4OrigDstAddr, &true)?;
     bind(&datagrams, &CAPTURE)?;
-    let injector = socket(SocketKind::Raw4).map_err(step("a raw socket"))?;
-    SockRef::from(&injector).set_mark(ADMITTED)?;
-    Ok(CaptureSockets { syn_log, listener: listener.into(), datagrams: datagrams.into(), injector })
+    let injector = |mark| {
+        let raw = socket(SocketKind::Raw4).map_err(step("a raw socket"))?;
+        SockRef::from(&raw).set_mark(mark).map(|()| raw)
+    };
+    Ok(CaptureSockets {
+        syn_log,
+        listener: listener.into(),
+        datagrams: datagrams.into(),
+        injector: injector(ADMITTED)?,
+        bypass_injector: loopback_ports.first().map(|_| injector(BYPASS)).transpose()?,
+    })
 }
 
 /// Receives a datagram at [`CaptureSockets::datagrams`]. Returns its length, source and original destination.
@@ -122,13 +135,15 @@ fn subscription() -> Vec<u8> {
 /// chain capture {
 ///     type filter hook prerouting priority mangle; policy drop
 ///     meta l4proto tcp tcp flags & (syn | ack) != syn accept
+///     ip daddr 127.0.0.1 tcp dport LOOPBACK_PORT meta mark 0 log group 0 drop
+///     ip daddr 127.0.0.1 tcp dport LOOPBACK_PORT meta mark 1 tproxy to 127.0.0.54:1 accept
 ///     ip daddr 127.0.0.0/8 ip daddr != { 127.0.0.53, 127.0.0.11 } accept
 ///     ip daddr OWN_ADDRESS accept
 ///     meta l4proto tcp meta mark 0 log group 0 drop
 ///     tproxy to 127.0.0.54:1 accept
 /// }
 /// ```
-fn rules(identity: Option<Ipv4Addr>) -> (Vec<u8>, usize) {
+fn rules(identity: Option<Ipv4Addr>, loopback_ports: &[u16]) -> (Vec<u8>, usize) {
     let expression = |name: &str, parts: &[Vec<u8>]| nested(1, &[text(1, name), nested(2, parts)]);
     let data = |kind, value: &[u8]| nested(kind, &[attribute(1, value)]);
     let compare = |op, value: &[u8]| expression("cmp", &[be32(1, 1), be32(2, op), data(3, value)]);
@@ -143,8 +158,24 @@ fn rules(identity: Option<Ipv4Addr>) -> (Vec<u8>, usize) {
     let destination = |bytes| payload(1, 16, bytes);
     let syn_and_ack =
         expression("bitwise", &[be32(1, 1), be32(2, 1), be32(3, 1), data(4, &[0x12]), data(5, &[0])]);
-    let all = [
-        vec![is_tcp.clone(), payload(2, 13, 1), syn_and_ack, differs(&[0x02]), accept.clone()],
+    let has_mark = |mark: u32| [meta(3), equals(&mark.to_ne_bytes())].concat();
+    let log_and_drop = [has_mark(0), expression("log", &[attribute(1, &[0, 0])]), drop].concat();
+    let divert = [
+        load(1, &CAPTURE.ip().octets()),
+        load(2, &CAPTURE.port().to_be_bytes()),
+        expression("tproxy", &[be32(1, IPV4.into()), be32(2, 1), be32(3, 2)]),
+        accept.clone(),
+    ]
+    .concat();
+    let mut all =
+        vec![vec![is_tcp.clone(), payload(2, 13, 1), syn_and_ack, differs(&[0x02]), accept.clone()]];
+    for port in loopback_ports {
+        let address = [destination(4), equals(&Ipv4Addr::LOCALHOST.octets())].concat();
+        let matches = [is_tcp.clone(), address, payload(2, 2, 2), equals(&port.to_be_bytes())].concat();
+        all.push(vec![matches.clone(), log_and_drop.clone()]);
+        all.push(vec![matches, has_mark(ADMITTED), divert.clone()]);
+    }
+    all.extend([
         vec![
             destination(1),
             equals(&[127]),
@@ -153,15 +184,10 @@ fn rules(identity: Option<Ipv4Addr>) -> (Vec<u8>, usize) {
             identity.map(|_| differs(&DOCKER_RESOLVER_ADDRESS.octets())).unwrap_or_default(),
             accept.clone(),
         ],
-        vec![destination(4), equals(&identity.unwrap_or(SHARED_ADDRESS).octets()), accept.clone()],
-        vec![is_tcp, meta(3), equals(&[0; 4]), expression("log", &[attribute(1, &[0, 0])]), drop],
-        vec![
-            load(1, &CAPTURE.ip().octets()),
-            load(2, &CAPTURE.port().to_be_bytes()),
-            expression("tproxy", &[be32(1, IPV4.into()), be32(2, 1), be32(3, 2)]),
-            accept,
-        ],
-    ];
+        vec![destination(4), equals(&identity.unwrap_or(SHARED_ADDRESS).octets()), accept],
+        vec![is_tcp, log_and_drop],
+        vec![divert],
+    ]);
     let command = |kind: u16, flags, parts: &[Vec<u8>]| {
         message(10 << 8 | kind, flags, &[vec![IPV4, 0, 0, 0], text(1, TABLE), parts.concat()].concat())
     };

@@ -1,6 +1,6 @@
 //! Reaches a program that has a network identity as another machine would: at its own address, and from the caller's.
 
-use super::{NetworkNamespace, SocketKind};
+use super::{NetworkNamespace, PortBinding, SocketKind};
 use socket2::SockRef;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -49,12 +49,8 @@ impl InboundRoute {
         rustix::net::bind(&socket, &SocketAddr::from((self.source, 0)))?;
         let socket = UdpSocket::from_std(socket.into())?;
         let own = SocketAddr::from((self.destination, fallback.port()));
-        let is_loopback_only = fallback.ip() == Ipv4Addr::LOCALHOST && {
-            let table = |name| {
-                std::fs::read_to_string(format!("/proc/{}/net/{name}", network.pid)).unwrap_or_default()
-            };
-            binds_only_loopback(&(table("udp") + &table("udp6")), fallback.port())
-        };
+        let is_loopback_only = fallback.ip() == Ipv4Addr::LOCALHOST
+            && network.udp_binding(fallback.port()) == PortBinding::Loopback;
         socket.connect(if is_loopback_only { fallback } else { own }).await?;
         Ok(socket)
     }
@@ -81,12 +77,4 @@ impl InboundRoute {
 pub fn bind_source(socket: &TcpSocket, source: IpAddr) -> io::Result<()> {
     nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
     socket.bind((source, 0).into())
-}
-
-/// Reads `/proc/net/udp`, because UDP has no handshake that would tell.
-fn binds_only_loopback(table: &str, port: u16) -> bool {
-    let (port, loopback) = (format!(":{port:04X}"), u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
-    let addresses =
-        Vec::from_iter(table.lines().filter_map(|line| line.split_whitespace().nth(1)?.strip_suffix(&port)));
-    !addresses.is_empty() && addresses.iter().all(|address| address.ends_with(&format!("{loopback:08X}")))
 }

@@ -43,9 +43,9 @@ pub fn run_if_asked() -> Option<ExitCode> {
             let joined = helper::enter(pid, start_time).and_then(|()| use_resolver(resolv_conf.as_ref()));
             joined.and_then(|()| Err(context(&program.to_string_lossy(), next_command(program, rest).exec())))
         }
-        (PROBE, [resolv_conf]) => {
-            create(resolv_conf.as_ref()).and_then(|()| capture::install(SocketKind::make, None)).map(drop)
-        }
+        (PROBE, [resolv_conf]) => create(resolv_conf.as_ref())
+            .and_then(|()| capture::install(SocketKind::make, None, &[]))
+            .map(drop),
         (helper::ARGUMENT, [_, pid, _, start_time]) => {
             let (pid, start_time) = process(pid, start_time)?;
             helper::serve(pid, start_time)

@@ -107,6 +107,10 @@ pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
 pub const LOOKUP_INSTANCE: HeaderName = HeaderName::from_static("atoll-lookup-instance");
 /// The address of the calling instance. It authorizes nothing.
 pub const CALLER_ADDRESS: HeaderName = HeaderName::from_static("atoll-caller-address");
+/// The [`PROTOCOL`] of an OPTIONS request that asks whether the undeclared TCP port in [`PORT`] has a listener.
+pub const TCP_PORT_QUERY: &str = "tcp-port";
+/// The same for a UDP port.
+pub const UDP_PORT_QUERY: &str = "udp-port";
 /// How busy the instance says it is, in percent.
 pub const UTILIZATION: HeaderName = HeaderName::from_static("atoll-utilization");
 /// The `traceparent` for the next hop. A gateway does not read the client's fields.

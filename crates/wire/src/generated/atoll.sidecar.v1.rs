@@ -125,6 +125,9 @@ pub struct IsolatedNetwork {
     /// The name of its service does not stand for a job.
     #[prost(bool, tag = "5")]
     pub is_job: bool,
+    /// The TCP ports of 127.0.0.1 that lead to the host's, unless the program listens there.
+    #[prost(uint32, repeated, tag = "6")]
+    pub loopback_ports: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
@@ -228,6 +231,9 @@ pub struct ServiceLookup {
     /// Only in a search for an instance: its full name. Without one, `regions` has the other regions to ask.
     #[prost(string, tag = "7")]
     pub instance: ::prost::alloc::string::String,
+    /// Whether the platform does not run it, so that it has no sidecars.
+    #[prost(bool, tag = "8")]
+    pub external: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {

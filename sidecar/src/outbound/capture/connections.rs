@@ -69,7 +69,7 @@ pub(super) async fn serve(network: Rc<CapturedNetwork>, syn_log: UdpSocket, list
 
 fn begin(network: &Rc<CapturedNetwork>, pending: &PendingConnections, syn: Syn) {
     let (key, caller) = ((syn.source, syn.destination), &network.caller);
-    if pending.borrow().contains_key(&key) {
+    if pending.borrow().contains_key(&key) || network.bypass(&syn) {
         return;
     }
     let Some(permit) = network.connections.admit(&caller.metrics) else {
@@ -120,7 +120,7 @@ async fn open(
     match network.destination(syn.destination) {
         OriginalDestination::Resolver => Ok(Upstream::Resolver),
         OriginalDestination::Target(Target::Service(name)) => {
-            match network.service_port(&name, port, Protocol::Tcp).await {
+            match caller.mesh.lookup_port(name.clone(), port, Protocol::Tcp).await {
                 Some(ServicePort { target, protocol: Protocol::Tcp, .. }) => {
                     let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;
                     Ok(Upstream::Stream(EgressConnection { up: None, down }))

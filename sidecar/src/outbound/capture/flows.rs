@@ -116,7 +116,7 @@ async fn open(network: &CapturedNetwork, destination: SocketAddrV4, up: Body) ->
     let OriginalDestination::Target(target) = network.destination(destination) else { return None };
     let host = match &target {
         Target::Service(name) => {
-            let found = network.service_port(name, port, Protocol::Udp).await?;
+            let found = caller.mesh.lookup_port(name.clone(), port, Protocol::Udp).await?;
             return tcp::open(caller, &found.target, Protocol::Udp, up).await.ok();
         }
         Target::Host(host) => host,

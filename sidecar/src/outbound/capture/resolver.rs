@@ -181,6 +181,8 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
             }
             missing
         }
+        // RFC 6761, section 6.3. Most C libraries leave these names to the name server.
+        (NamePolicy::Open, _) if name.ends_with(".localhost") => Resolution::Own(vec![Ipv4Addr::LOCALHOST]),
         // The network has no IPv6 beyond loopback.
         (_, RecordType::AAAA) => Resolution::Empty(ResponseCode::NoError),
         (NamePolicy::Unchecked, RecordType::A) => Resolution::Virtual(Target::Host(name.to_owned())),

@@ -30,7 +30,7 @@ use backends::Backends;
 use certificates::LeafCertificates;
 use http::{HeaderName, HeaderValue, Response};
 use limited_hosts::LimitedHosts;
-use lookup::HOST_NAME;
+pub(crate) use lookup::HOST_NAME;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::outbound::names::{CallTarget, MeshName};
 use atoll_model::{ClusterName, Hop, InstanceSelector, Protocol, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
-use atoll_proxy::{AttemptCounter, Body, ClusterRules, Destination, Downstream, UpstreamRequest};
+use atoll_proxy::{Body, ClusterRules, Destination, Downstream, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for a gateway to say what it knows of a service.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_BYTES_MAX: u64 = 64 * 1024;
 
 /// The ports of a service.
@@ -37,6 +37,7 @@ pub(crate) struct ServiceStatus {
     ports: Rc<ServicePorts>,
     /// Whether any of the instances that it stands for is healthy.
     pub(crate) is_healthy: bool,
+    pub(super) is_external: bool,
 }
 
 /// A port of a name that exists.
@@ -59,6 +60,14 @@ impl ServiceStatus {
     /// What its main port speaks.
     pub(crate) fn protocol(&self) -> Protocol {
         self.ports.protocol
+    }
+
+    /// Whether a number leads to the main port only because the manifest names none.
+    pub(super) fn is_wildcard(&self, number: u16) -> bool {
+        let ServicePorts { protocol, main, named } = &*self.ports;
+        *main == 0
+            && !(protocol.is_http() && number == 80)
+            && named.iter().all(|named| named.port != u32::from(number))
     }
 
     /// What callers reach at a port. URLs need none for an HTTP service.
@@ -85,48 +94,13 @@ impl Mesh {
         }
         let found = self.ask_gateway(name).await.map(|said| {
             let ports = ServicePorts::new(&said.protocol, said.port, &said.ports)?;
-            Some(ServiceStatus { ports, is_healthy: said.healthy })
+            Some(ServiceStatus { ports, is_healthy: said.healthy, is_external: said.external })
         });
         // Names that don't exist must not use up what the host looks up.
         if !matches!(found, Ok(None)) {
             self.called(&name.cluster);
         }
         found.or_else(|reply| near.map(Some).ok_or(reply))
-    }
-
-    /// Finds what is at a port of a name, for `transport` TCP or UDP; `None` also if nobody can tell. The instance decides
-    /// about a port that its manifest does not declare.
-    pub(crate) async fn lookup_port(
-        &self,
-        name: MeshName,
-        port: u16,
-        transport: Protocol,
-    ) -> Option<ServicePort> {
-        let status = self.lookup(&name).await.ok()??;
-        let suits = |found: &ServicePort| match transport {
-            Protocol::Udp => matches!(found.protocol, Protocol::Tcp | Protocol::Udp),
-            _ => found.protocol.accepts_connections(),
-        };
-        let Some(mut found) = status.port(name.clone(), port).filter(suits) else {
-            let target = CallTarget { name, port: Some(port.to_string()) };
-            return Some(ServicePort { target, protocol: transport, is_open: status.is_healthy });
-        };
-        if found.protocol.is_http() && !found.is_open {
-            found.is_open = Box::pin(self.listens(&found.target)).await;
-        }
-        Some(found)
-    }
-
-    /// Whether any instance accepts connections. Requests fail open if all fail their checks, so connections do too.
-    async fn listens(&self, target: &CallTarget) -> bool {
-        let request =
-            Request::options("/").header("host", target.name.to_string()).header(headers::PROTOCOL, "tcp");
-        let Ok((mut head, body)) = request.body(Body::empty()).map(Request::into_parts) else { return false };
-        target.announce(&mut head.headers);
-        let (called, tries) = (self.called(&target.name.cluster), AttemptCounter::default());
-        let outgoing = UpstreamRequest::new(head, body, called.to.clone(), Downstream::default());
-        let probe = self.forward(&called, target.name.selector.as_ref(), &outgoing, &tries);
-        matches!(tokio::time::timeout(LOOKUP_TIMEOUT, probe).await, Ok(Ok(_)))
     }
 
     fn lookup_near(&self, name: &MeshName) -> Option<ServiceStatus> {
@@ -140,7 +114,7 @@ impl Mesh {
             }
             _ => any(&|endpoint| endpoint.state == EndpointState::Healthy),
         };
-        Some(ServiceStatus { ports: called.ports.clone()?, is_healthy })
+        Some(ServiceStatus { ports: called.ports.clone()?, is_healthy, is_external: false })
     }
 
     /// The names of the instances that a name stands for, and their main port; `None` if there is no such name. Regions

@@ -37,6 +37,8 @@ def tcp(host, port):
             return response.read().decode()
     except ConnectionRefusedError:
         return "refused"
+def proxied(host, port):
+    return __import__("urllib.request").request.urlopen(f"http://{host}:{port}/", timeout=30).read().decode()
 def udp(host, port):
     with socket.socket(type=socket.SOCK_DGRAM) as flow:
         flow.settimeout(30)
@@ -152,6 +154,50 @@ fn undeclared_ports_are_open_only_to_allowed_siblings() {
 }
 
 #[test]
+fn a_port_means_the_same_by_every_way_of_calling_it() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    // A server on `::1` shows itself by the form of its callers' addresses.
+    let services = [
+        ("caller", ":7000", "port = false\nproxy_env = true"),
+        ("api", "::1:$PORT :7000", ""),
+        ("store", "::1:$PORT :7000", "protocol = \"tcp\""),
+        ("fixed", "::1:3000 :7000", "port = 3000"),
+    ];
+    deploy(&platform, "shop", &services, "");
+    for (calls, is_main) in [
+        (
+            "tcp('api', 80), tcp('api', 8080), tcp('store', 5432), proxied('api', 8080), proxied('fixed', 3000)",
+            true,
+        ),
+        ("tcp('api', 7000), udp('api', 7000), tcp('store', 7000), udp('store', 7000)", false),
+        ("proxied('api', 7000), proxied('fixed', 7000)", false),
+    ] {
+        for response in evaluate(&platform, "shop/caller", &format!("{calls}, sep='\\n'")).lines() {
+            assert_eq!(response.starts_with("64:ff9b::"), is_main, "{calls}: {response}");
+            assert!(is_main || response.starts_with("24"), "{calls}: {response}");
+        }
+    }
+}
+
+#[test]
+fn an_instance_reaches_its_public_url_on_the_developer_s_machine() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let port = platform.edges()[0].https.port();
+    let listener = format!("127.0.0.1:{port}");
+    let services = [("web", ":3000", "port = 3000\npublic = true"), ("own", &listener, "port = false")];
+    deploy(&platform, "shop", &services, "");
+    let request = format!(
+        "__import__('urllib.request').request.urlopen('https://shop.localhost:{port}/', \
+         context=__import__('ssl').create_default_context(cafile={:?})).read().split()[0]",
+        platform.public_ca()
+    );
+    assert_eq!(evaluate(&platform, "shop/web", &request), "b'198.18.0.3'");
+    assert!(evaluate(&platform, "shop/own", &format!("tcp('127.0.0.1', {port})")).starts_with("127.0.0.1 "));
+}
+
+#[test]
 fn members_meet_before_they_are_healthy() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
@@ -169,4 +215,27 @@ fn members_meet_before_they_are_healthy() {
         "",
     );
     assert!(platform.instances("queue").iter().all(|instance| instance["state"] == "healthy"));
+}
+
+#[test]
+fn a_member_that_takes_its_volume_over_is_reached_before_it_is_healthy() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let check = "check = [{ kind = 'exec', run = ['sh', '-c', 'test ! -e $VOLUME_DATA/waits'], every = '1s', grace = '5m' }]";
+    let member = format!("port = 3000\nvolume = [{{ name = 'data' }}]\ntimeout.headers = '5m'\n{check}");
+    deploy(&platform, "queue", &[("one", ":3000 :4369", &member), ("two", ":3000", "port = 3000")], "");
+    let old = platform.instances("queue").into_iter().find(|instance| instance["service"] == "one").unwrap();
+    let marker = evaluate(&platform, "queue/one", "os.environ['VOLUME_DATA'] + '/waits'");
+    fs::write(&marker, "").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| drop(platform.atoll().run(&["restart", "queue/one"]).expect_code(0)));
+        wait_until("the old instance is gone", SOON, || {
+            platform.instances("queue").iter().all(|instance| instance["id"] != old["id"])
+        });
+        let response = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            evaluate(&platform, "queue/two", "tcp('one', 4369)")
+        }));
+        fs::remove_file(&marker).unwrap();
+        assert!(response.unwrap().starts_with("24"));
+    });
 }

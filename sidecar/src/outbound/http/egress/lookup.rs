@@ -6,7 +6,7 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 /// The host's loopback address, for instances that have one of their own.
-pub(super) const HOST_NAME: &str = "host.internal";
+pub(crate) const HOST_NAME: &str = "host.internal";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of a name or an address, as this machine resolves it.

@@ -1,0 +1,50 @@
+//! Reads a namespace's listening sockets from `/proc`, where no handshake can tell.
+
+use super::NetworkNamespace;
+use std::net::Ipv4Addr;
+
+const TCP_LISTEN: &str = "0A";
+
+/// The addresses at which a port receives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PortBinding {
+    /// None.
+    Unbound,
+    /// Only 127.0.0.1.
+    Loopback,
+    /// Any other.
+    Open,
+}
+
+impl NetworkNamespace {
+    /// The binding of a UDP port.
+    #[must_use]
+    pub fn udp_binding(&self, port: u16) -> PortBinding {
+        binding(&self.table("udp"), port, None)
+    }
+
+    /// The binding of a TCP port's listeners.
+    #[must_use]
+    pub fn tcp_binding(&self, port: u16) -> PortBinding {
+        binding(&self.table("tcp"), port, Some(TCP_LISTEN))
+    }
+
+    fn table(&self, protocol: &str) -> String {
+        let read = |suffix| std::fs::read_to_string(format!("/proc/{}/net/{protocol}{suffix}", self.pid));
+        read("").unwrap_or_default() + &read("6").unwrap_or_default()
+    }
+}
+
+fn binding(table: &str, port: u16, state: Option<&str>) -> PortBinding {
+    let (port, loopback) = (format!(":{port:04X}"), u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
+    let addresses = Vec::from_iter(table.lines().filter_map(|line| {
+        let mut fields = line.split_whitespace();
+        let address = fields.nth(1)?.strip_suffix(&port)?;
+        (state.is_none() || fields.nth(1) == state).then_some(address)
+    }));
+    match addresses.iter().all(|address| address.ends_with(&format!("{loopback:08X}"))) {
+        _ if addresses.is_empty() => PortBinding::Unbound,
+        true => PortBinding::Loopback,
+        false => PortBinding::Open,
+    }
+}
