@@ -2,6 +2,7 @@
 
 mod backup_contents;
 pub(crate) mod backups;
+mod clusters;
 mod database_drains;
 pub(crate) mod database_protocols;
 pub(crate) mod databases;

@@ -1,0 +1,153 @@
+//! Clustered servers form a cluster across two hosts with their usual settings, and keep its data.
+
+use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
+use std::fs;
+use std::time::Duration;
+
+/// A server of which the services `one`, `two` and `three` are the members.
+struct ClusteredServer {
+    port: u16,
+    /// A shell script that starts a member.
+    start: &'static str,
+    /// Python that defines `write(host, text)`, which returns once the text is replicated, and `read(host)`.
+    client: &'static str,
+}
+
+/// The node's name is `rabbit@HOSTNAME`, and its peers use the undeclared ports 4369 and 25672.
+const RABBITMQ: ClusteredServer = ClusteredServer {
+    port: 5672,
+    start: r#"cd "$VOLUME_DATA"; export HOME=$PWD RABBITMQ_MNESIA_BASE=$PWD RABBITMQ_LOG_BASE=$PWD RABBITMQ_LOGS=-
+export RABBITMQ_CONFIG_FILE=$PWD/rabbitmq.conf RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/plugins
+(umask 077; echo cookie >.erlang.cookie)
+cat >rabbitmq.conf <<END
+loopback_users = none
+cluster_formation.peer_discovery_backend = classic_config
+cluster_formation.classic_config.nodes.1 = rabbit@one
+cluster_formation.classic_config.nodes.2 = rabbit@two
+cluster_formation.classic_config.nodes.3 = rabbit@three
+END
+exec /usr/lib/rabbitmq/bin/rabbitmq-server"#,
+    client: r#"import pika
+def write(host, text):
+    with pika.BlockingConnection(pika.ConnectionParameters(host)) as connection:
+        channel = connection.channel()
+        channel.queue_declare("notes", durable=True, arguments={"x-queue-type": "quorum"})
+        channel.confirm_delivery()
+        channel.basic_publish("", "notes", text)
+def read(host):
+    with pika.BlockingConnection(pika.ConnectionParameters(host)) as connection:
+        channel = connection.channel()
+        return [body.decode() for _ in range(9) if (body := channel.basic_get("notes")[2])]"#,
+};
+
+/// `two` and `three` know only the seed, which tells each of them the address that the other came from.
+const NATS: ClusteredServer = ClusteredServer {
+    port: 4222,
+    start: r#"exec nats-server --name "$(hostname)" --jetstream --store_dir "$VOLUME_DATA" --cluster_name notes \
+    --cluster nats://0.0.0.0:6222 --routes nats://one:6222"#,
+    client: r#"import base64, json, socket
+def request(host, subject, text):
+    with socket.create_connection((host, 4222), 10) as stream:
+        stream.sendall(f'CONNECT {{"verbose":false}}\r\nSUB r 1\r\nPUB {subject} r {len(text)}\r\n{text}\r\n'.encode())
+        reply = json.loads(next(line for line in stream.makefile() if line.startswith("{")))
+    assert "error" not in reply, reply
+    return reply
+def write(host, text):
+    request(host, "$JS.API.STREAM.CREATE.notes", '{"name": "notes", "num_replicas": 3}')
+    request(host, "notes", text)
+def read(host):
+    count = request(host, "$JS.API.STREAM.INFO.notes", "")["state"]["messages"]
+    replies = [request(host, "$JS.API.STREAM.MSG.GET.notes", f'{{"seq": {number + 1}}}') for number in range(count)]
+    return [base64.b64decode(reply["message"]["data"]).decode() for reply in replies]"#,
+};
+
+const ETCD: ClusteredServer = ClusteredServer {
+    port: 2379,
+    start: r#"name=$(hostname)
+exec etcd --name $name --data-dir "$VOLUME_DATA/etcd" --listen-peer-urls http://0.0.0.0:2380 \
+    --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://$name:2379 \
+    --initial-advertise-peer-urls http://$name:2380 \
+    --initial-cluster one=http://one:2380,two=http://two:2380,three=http://three:2380"#,
+    client: r#"import subprocess
+def etcdctl(host, *words):
+    return subprocess.check_output(["etcdctl", f"--endpoints={host}:2379", *words], text=True).split()
+def write(host, text):
+    etcdctl(host, "put", f"notes/{text}", text)
+def read(host):
+    return etcdctl(host, "get", "--prefix", "notes/", "--print-value-only")"#,
+};
+
+impl ClusteredServer {
+    fn manifest(&self, version: u32) -> String {
+        let member = |(name, region)| {
+            format!(
+                "[service.{name}]\nrun = ['sh', 'start']\nfiles = ['start']\nprotocol = 'tcp'\nport = {}\n\
+                 regions.{region}.min = 1\nenv.VERSION = '{version}'\nvolume = [{{ name = 'data' }}]\n\
+                 check = [{{ kind = 'tcp', grace = '4m' }}]\ndrain = '1s'\n",
+                self.port
+            )
+        };
+        let members = [("one", "cdg"), ("two", "cdg"), ("three", "was")].map(member).concat();
+        let client = "run = ['sleep', '3600']\nfiles = []\nport = false\nregions.cdg.min = 1";
+        format!("manifest = 2\napp = 'notes'\n{members}[service.client]\n{client}\n")
+    }
+
+    fn check(&self) {
+        let platform = Platform::start(Options::regions(&["cdg", "was"]));
+        let deploy = |version| {
+            let folder = platform.manifest("notes", &self.manifest(version));
+            fs::write(folder.join("start"), self.start).unwrap();
+            platform.deploy(&folder);
+        };
+        // An election can outlast a deploy.
+        let evaluate = |expression: &str| {
+            let script = format!("{}\nprint({expression})", self.client);
+            wait_for(expression, Duration::from_secs(120), || {
+                let words = ["exec", "notes/client", "--", "/usr/bin/python3", "-c", &script];
+                let output = platform.atoll().run(&words);
+                eprint!("{}", output.stderr);
+                (output.code == 0).then_some(output.stdout)
+            })
+        };
+        // A write that is repeated after a lost acknowledgement may be there twice.
+        let read = |member: &str| evaluate(&format!("*sorted(set(read('{member}')))"));
+        deploy(1);
+        evaluate("write('two', 'a')");
+        assert_eq!(read("three"), "a\n");
+        let _restarted = platform.atoll().run(&["restart", "notes"]).expect_code(0);
+        evaluate("write('three', 'b')");
+        assert_eq!(read("one"), "a b\n");
+        std::thread::scope(|scope| {
+            let deploying = scope.spawn(|| deploy(2));
+            wait_until("the deploy ends", Duration::from_secs(600), || {
+                let instances = platform.instances("notes");
+                let serving =
+                    instances.iter().filter(|one| one["service"] != "client" && one["state"] == "healthy");
+                assert!(serving.count() >= 2, "the members take turns: {instances:#?}");
+                deploying.is_finished()
+            });
+        });
+        evaluate("write('one', 'c')");
+        for member in ["one", "two", "three"] {
+            assert_eq!(read(member), "a b c\n", "{member}");
+        }
+    }
+}
+
+#[test]
+fn rabbitmq() {
+    require!("basics", "root", "namespaces", "rabbitmq");
+    RABBITMQ.check();
+}
+
+#[test]
+fn nats() {
+    require!("basics", "root", "namespaces", "nats");
+    NATS.check();
+}
+
+#[test]
+fn etcd() {
+    require!("basics", "root", "namespaces", "etcd");
+    ETCD.check();
+}
