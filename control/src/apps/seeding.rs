@@ -59,7 +59,7 @@ pub(crate) fn plan(
         let source = ClusterName { org: org.clone(), app: from.clone(), service: service.clone() };
         for region in spec.regions.keys() {
             let chosen = latest(change, &source, region, spec).and_then(|backups| {
-                Ok((volumes_for(&backups, &preview.app, spec, (world, &load), now_ms)?, backups))
+                Ok((volumes_for(&backups, (&preview.app, region), spec, (world, &load), now_ms)?, backups))
             });
             match chosen {
                 Ok((set, backups)) => {
@@ -129,7 +129,11 @@ fn latest(
     );
     let order = VolumeOrder::read(change, source);
     let mut all = change.list::<Backups>(&format!("{source}/"));
-    all.retain(|backups| backups.region == *region && !backups.removing && !order.is_surplus(&backups.set));
+    // Volumes that were moved still stand for the manifest's region.
+    let is_of_region = |backups: &Backups| {
+        backups.manifest_region.as_ref().unwrap_or(&backups.region) == region || backups.region == *region
+    };
+    all.retain(|backups| is_of_region(backups) && !backups.removing && !order.is_surplus(&backups.set));
     let of_instance = order.active().find_map(|set| super::volumes::newest_backup(set, &all));
     let others = all.iter().filter_map(|backups| Some((backups, backups.kept.last()?)));
     let (newest, backup) = of_instance
@@ -144,12 +148,11 @@ fn latest(
 /// New volumes of the preview that get the backup. If there is a choice, they don't share the original's disk.
 pub(crate) fn volumes_for(
     backups: &Backups,
-    preview: &AppName,
+    (preview, region): (&AppName, &RegionName),
     spec: &ServiceSpec,
     (world, load): (&World, &Load),
     now_ms: u64,
 ) -> Result<VolumeSet, String> {
-    let region = &backups.region;
     let (requirements, rank) = (Requirements::of(spec), |host: &NodeName| u64::from(*host == backups.host));
     let host = Scheduler::new(world, load, |_, node| node.region == *region)
         .place(Workload { affinity: Some(&rank), ..Workload::new(&requirements) })

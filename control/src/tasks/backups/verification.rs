@@ -70,7 +70,13 @@ impl BackupLoop {
             (&preview.services[&set.cluster.service], backup.bytes, self.world.borrow().clone());
         let backups = Backups { kept: vec![backup], ..Backups::of(set.clone()) };
         let load = self.store.read(|store| Load::read(store, |_| true));
-        let scratch = seeding::volumes_for(&backups, &preview.app, spec, (&world, &load), unix_ms())?;
+        let scratch = seeding::volumes_for(
+            &backups,
+            (&preview.app, &backups.region),
+            spec,
+            (&world, &load),
+            unix_ms(),
+        )?;
         self.check_host(&scratch.host, spec, bytes)
             .await
             .map_err(|cause| format!("host {} {cause}", scratch.host))?;
