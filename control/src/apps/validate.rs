@@ -80,6 +80,7 @@ pub(crate) fn all_faults(
     all.extend(hosts::unknown_domains(change, context, org, app));
     all.extend(routes::unknown_subsets(change, org, app));
     all.extend(protection::missing(change, context, org, app));
+    all.extend(shared_volumes::renamed_writers(change, org, app));
     all.extend(listeners::taken(change, context, org, app));
     let world = context.world.borrow().clone();
     all.extend(super::node_support::faults(change, &world, org, app));

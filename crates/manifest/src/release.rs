@@ -43,6 +43,11 @@ pub(super) fn read(
     release
 }
 
+pub(super) fn names_strategy(service: &Section<'_, '_>) -> bool {
+    let release = service.get("release").and_then(|release| release.get_ref().as_table());
+    release.is_some_and(|release| release.contains_key("strategy"))
+}
+
 fn read_strategy(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Strategy {
     let Some((text, at)) = table.string("strategy", problems) else { return Strategy::default() };
     let found = Strategy::NAMED.into_iter().find(|(name, _)| *name == text);

@@ -151,7 +151,7 @@ pub(super) fn read(
         check_without_port(table, public == Some(true), &checks, problems);
     }
     let egress = egress::read(table, problems);
-    let spec = ServiceSpec {
+    let mut spec = ServiceSpec {
         run: run?,
         working_dir: defaults.working_dir.clone(),
         env: env.values,
@@ -214,6 +214,10 @@ pub(super) fn read(
         traffic: if port { defaults.traffic.clone() } else { TrafficSpec::default() },
         telemetry: defaults.telemetry.clone(),
     };
+    // A rolling deploy would run two servers on one database.
+    if spec.sole_writes().next().is_some() && !release::names_strategy(table) {
+        spec.release.strategy = atoll_model::release::Strategy::Immediate;
+    }
     for (field, what) in spec.volume_faults() {
         let key = if field == "volumes" { "volume" } else { field };
         problems.add(table.span_of(key).unwrap_or_else(|| table.span()), &table.path_of(key), what);

@@ -42,6 +42,12 @@ impl ServiceSpec {
         self.volumes.iter().cloned().chain(self.shared_volumes.iter().map(SharedVolume::volume))
     }
 
+    /// The shared volumes that it writes, if it never has two instances. Its program may then rely on being alone.
+    pub fn sole_writes(&self) -> impl Iterator<Item = &SharedVolume> {
+        let is_single = self.regions.values().map(|scale| u64::from(scale.max)).sum::<u64>() == 1;
+        self.shared_volumes.iter().filter(move |shared| is_single && !shared.read_only)
+    }
+
     /// What is wrong with its shared volumes, whatever their owner is like.
     pub(super) fn shared_volume_fault(&self) -> Option<&'static str> {
         let (first, all) = (self.shared_volumes.first()?, || self.shared_volumes.iter());

@@ -30,6 +30,21 @@ const START: &str =
 busybox httpd -f -p $PORT -h $VOLUME_DATA & wait";
 
 #[test]
+fn a_single_writer_never_runs_twice() {
+    require!("basics", "busybox");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.manifest("album", MANIFEST);
+    fs::write(folder.join("start"), START).unwrap();
+    platform.deploy(&folder);
+    platform.deploy(&platform.manifest("album", &format!("{MANIFEST}env.VERSION = '2'")));
+    let log = platform.atoll().run(&["exec", "album/store", "--", "sh", "-c", "cat $VOLUME_DATA/log"]);
+    assert_eq!(log.expect_code(0).stdout, "cdg,stop,cdg,");
+    let renamed = platform.manifest("album", &MANIFEST.replace("service.web", "service.site"));
+    let refusal = platform.atoll().run_in(&renamed, &["deploy"]);
+    assert!(refusal.code != 0 && refusal.stderr.contains("before `web` has stopped"), "{refusal:?}");
+}
+
+#[test]
 fn it_follows_a_resize_a_move_and_a_restore() {
     require!("basics", "root", "namespaces", "busybox", "loop", "ext4");
     let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&["--sandbox"]));
@@ -62,6 +77,9 @@ fn it_follows_a_resize_a_move_and_a_restore() {
     run(&["volumes", "move", platform.api("/v1/volumes")[0]["id"].as_str().unwrap(), "--to", "was"]);
     expect_log("cdg,stop,cdg,stop,was,");
     let backups = platform.api("/v1/backups?app=album");
+    run(&["backups", "create", "album/store"]);
+    let _previewed =
+        platform.atoll().run_in(&folder, &["deploy", "--preview", "trial", "--from-backup"]).expect_code(0);
     run(&["backups", "restore", backups[0]["id"].as_str().unwrap(), "--region", "cdg"]);
     expect_log("cdg,cdg,");
     wait_until("no other instance is left", TIMEOUT, || platform.instances("album").len() == 2);
