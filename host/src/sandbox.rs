@@ -11,7 +11,7 @@ mod syscalls;
 pub(crate) mod vm;
 
 pub use enter::enter;
-pub(crate) use ownership::{give, is_shared};
+pub(crate) use ownership::{give, give_all, is_shared};
 
 use crate::cgroups::{Cgroups, Hierarchy};
 use crate::config::{Config, SandboxMode, VmConfig};

@@ -1,3 +1,4 @@
+# differs: words NUMBER | the value stays as written
 services:
   plain:
     build: .

@@ -238,17 +238,17 @@ impl Plan {
         let volumes = mounting.and_then(MountProgress::folder_id);
         let port = image.config.port(&self.spec);
         self.own.entry("PORT".to_owned()).and_modify(|value| *value = port.to_string());
-        let mut around = self.surroundings().await?;
-        let (variable, proxies) = NetworkIdentity::trusted_proxies();
-        if self.identity.is_some() && !image.config.sets(&variable) {
-            around.environment.entry(variable).or_insert(proxies);
-        }
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
         let running = self.context.running_services();
         let first_id = containers
             .first_user_id((&self.spec.volume_owner(&self.cluster), &self.spec, &image), running)
             .await;
         let first_id = first_id.map_err(|error| error.to_string())?;
+        let mut around = self.surroundings(first_id).await?;
+        let (variable, proxies) = NetworkIdentity::trusted_proxies();
+        if self.identity.is_some() && !image.config.sets(&variable) {
+            around.environment.entry(variable).or_insert(proxies);
+        }
         // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are
         // in use have been adopted already.
         let lock = mounting.map(MountProgress::try_lock);
@@ -352,7 +352,8 @@ impl Plan {
         self.sidecar.send_modify(|state| state.container = Some(told));
     }
 
-    async fn surroundings(&self) -> Result<ContainerEnvironment, String> {
+    /// `root_id` is the host's id of the container's root, if it has a user namespace.
+    async fn surroundings(&self, root_id: Option<u32>) -> Result<ContainerEnvironment, String> {
         let (folder, spec, own) = (self.folder.clone(), self.spec.clone(), self.own.clone());
         let read = move || {
             let mut values = secrets::load(&folder.join(secrets::VARIABLES), &spec.secrets)?;
@@ -360,6 +361,7 @@ impl Plan {
             for file in &files {
                 // The image's user reads it. On the host, nobody else gets into the folder.
                 std::fs::set_permissions(&file.source, std::fs::Permissions::from_mode(0o444)).ok()?;
+                give_to_root(file, root_id).ok()?;
             }
             let referenced = secrets::load(&folder.join(templates::SECRETS), &templates::secrets(&spec))?;
             values.extend(templates::render(&spec, &own, &referenced));
@@ -372,8 +374,11 @@ impl Plan {
         environment.extend(self.own.clone());
         let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
         let (wanted, bundle) = (self.spec.container.mounts.clone(), self.folder.join(FILES));
-        let uploaded = tokio::task::spawn_blocking(move || container::uploaded_files(&wanted, &bundle)).await;
-        let uploaded = uploaded.map_err(|cause| cause.to_string())?;
+        let uploaded = tokio::task::spawn_blocking(move || {
+            let mounts = container::uploaded_files(&wanted, &bundle)?;
+            mounts.iter().try_for_each(|mount| give_to_root(mount, root_id)).map(|()| mounts)
+        });
+        let uploaded = uploaded.await.map_err(|cause| cause.to_string())?;
         mounts.extend(uploaded.map_err(|cause| format!("the files of its mounts can't be read: {cause}"))?);
         mounts.extend(crate::inspection::mount(&self.spec, &self.folder));
         if self.is_isolated {
@@ -414,6 +419,11 @@ fn ephemeral_paths(facts: &Value, spec: &ServiceSpec) -> Vec<String> {
     let paths = anonymous.filter_map(|mount| mount["Destination"].as_str());
     let paths = paths.filter(|path| !is_temporary(path) && !is_volume(path));
     paths.take(EPHEMERAL_PATHS_MAX).map(|path| path.chars().take(PATH_CHARS_MAX).collect()).collect()
+}
+
+/// The container would see the host's root as `nobody`, and servers such as sshd refuse such files.
+fn give_to_root(mount: &Mount, root_id: Option<u32>) -> std::io::Result<()> {
+    root_id.map_or(Ok(()), |id| crate::sandbox::give_all(&mount.source, id))
 }
 
 #[cfg(test)]

@@ -24,8 +24,7 @@ pub(crate) fn give(folder: &Path, user: u32) -> io::Result<()> {
     if noted == Some(user) && fs::symlink_metadata(folder)?.uid() == user {
         return Ok(());
     }
-    give_below(folder, user)?;
-    lchown(folder, Some(user), Some(user))?;
+    give_all(folder, user)?;
     // The note only saves time, and a full volume has no room for it.
     let _is_repeated = fs::write(note, user.to_string()).is_err();
     Ok(())
@@ -34,6 +33,14 @@ pub(crate) fn give(folder: &Path, user: u32) -> io::Result<()> {
 /// Notes that others write into a folder, so that the next sandbox looks at all of it.
 pub(crate) fn is_shared(folder: &Path) {
     let _was_none = fs::remove_file(note_of(folder)).is_err();
+}
+
+/// Gives a file or a tree to `user`, and leaves no note. Links below it are not followed.
+pub(crate) fn give_all(path: &Path, user: u32) -> io::Result<()> {
+    if path.is_dir() {
+        give_below(path, user)?;
+    }
+    lchown(path, Some(user), Some(user))
 }
 
 fn give_below(folder: &Path, user: u32) -> io::Result<()> {

@@ -34,7 +34,7 @@ pub(super) const SERVICE_ESSENTIAL: Keys = &[
     ("gpus", DEVICES),
     ("use_api_socket", DOCKER),
     ("pid", NAMESPACE),
-    ("volumes_from", "services can't share volumes: use a database or an object store for what both need"),
+    ("volumes_from", "list the same named volumes under `volumes` of both services instead"),
     ("provider", "Atoll runs no provider plugins: create the resource yourself, and set its address"),
     ("models", MODELS),
     ("credential_spec", "Atoll runs no Windows containers"),
@@ -150,8 +150,8 @@ pub(super) const CONTENT_ESSENTIAL: Keys =
     &[("driver", DRIVER), ("driver_opts", DRIVER), ("template_driver", DRIVER)];
 pub(super) const CONTENT: Keys = &[("name", ""), ("labels", LABELS)];
 
-/// An entry of `volumes` at the top.
-pub(super) fn finish_volume(mut fields: Fields, notes: &mut Notes) {
+/// An entry of `volumes` at the top. Returns its `name`.
+pub(super) fn finish_volume(mut fields: Fields, notes: &mut Notes) -> Option<String> {
     let what =
         "a volume is a folder on its instance's host: other storage, and the files there, can't be mounted";
     if let Some(driver) = fields.text("driver").filter(|driver| driver.text != "local") {
@@ -162,7 +162,9 @@ pub(super) fn finish_volume(mut fields: Fields, notes: &mut Notes) {
         let what = "the volume starts empty: copy its files in with `atoll exec`";
         notes.assumed(external.line, &fields.path_of("external"), what);
     }
-    fields.finish_except("x-", &[("name", ""), ("labels", LABELS)], notes);
+    let name = fields.text("name").map(|name| name.text);
+    fields.finish_except("x-", &[("labels", LABELS)], notes);
+    name
 }
 
 /// An entry of `networks` at the top.

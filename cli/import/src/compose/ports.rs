@@ -5,6 +5,24 @@ use crate::app::{FurtherPort, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 
+/// Commands for which services use a database's image without its server.
+const TOOLS: [&str; 14] = [
+    "tail",
+    "while",
+    "cron",
+    "crond",
+    "psql",
+    "pg_dump",
+    "pg_dumpall",
+    "pg_restore",
+    "redis-cli",
+    "mysql",
+    "mysqldump",
+    "mariadb-dump",
+    "mongosh",
+    "mongodump",
+];
+
 /// Ports at which programs usually speak something other than plain HTTP, besides those of databases.
 const NOT_HTTP: &[u16] = &[
     21, 22, 23, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1025, 1521, 1883, 1935, 2222, 5005,
@@ -82,7 +100,7 @@ fn parse(text: &str, line: usize) -> Option<impl Iterator<Item = Port> + use<>> 
 
 /// The port of a database, cache or queue: that of its command, or its image's.
 pub(super) fn of_store(draft: &Draft) -> Option<u16> {
-    if draft.service.name.contains("backup") {
+    if draft.service.name.contains("backup") || runs_tool(draft) {
         // It has the image for its tools.
         return None;
     }
@@ -97,6 +115,18 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
     let of_variable =
         || number_in(draft, &["PGPORT", "MYSQL_TCP_PORT"]).filter(|_| [5432, 3306].contains(&usual));
     words.windows(2).find_map(of_option).or_else(of_variable).or(Some(usual))
+}
+
+/// Whether the command of a database's image starts a client, or only waits.
+fn runs_tool(draft: &Draft) -> bool {
+    let words = draft.words().flat_map(|text| text.split_whitespace());
+    let words = Vec::from_iter(words.filter_map(|word| word.rsplit('/').next()));
+    match words.iter().find(|word| !["sh", "bash", "-c", "-ec", "exec"].contains(word)) {
+        // A server may follow a delay.
+        Some(&"sleep") => words.iter().rev().nth(1) == Some(&"sleep"),
+        Some(program) => TOOLS.contains(program),
+        None => false,
+    }
 }
 
 fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {

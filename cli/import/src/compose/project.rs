@@ -20,6 +20,8 @@ pub(super) struct Project<'a> {
     /// The entries of `secrets` and of `configs` at the top.
     pub(super) secrets: HashMap<String, Content>,
     pub(super) configs: HashMap<String, Content>,
+    /// The `name` of entries of `volumes` at the top. Keys with the same name are one volume.
+    pub(super) volume_names: HashMap<String, String>,
     /// The folder that a file's paths are relative to, by its first line, unless that is the source file's folder.
     bases: HashMap<usize, String>,
     loads: usize,
@@ -38,9 +40,9 @@ pub(super) enum Content {
 
 impl<'a> Project<'a> {
     pub(super) fn new(options: &Options<'a>, folder: &'a dyn SourceFolder) -> Self {
-        let (secrets, configs, bases) = Default::default();
+        let (secrets, configs, volume_names, bases) = Default::default();
         let (deployed, variables) = (options.deployed, Variables::new(folder, options.deployed));
-        Self { folder, deployed, variables, secrets, configs, bases, loads: 0 }
+        Self { folder, deployed, variables, secrets, configs, volume_names, bases, loads: 0 }
     }
 
     /// A path in some line, from the source file's folder.
@@ -223,13 +225,20 @@ impl<'a> Project<'a> {
         for kind in ["volumes", "networks", "secrets", "configs"] {
             let Some(mut all) = root.take(kind) else { continue };
             merge::untag(&mut all);
-            for Entry { key: name, mut node, .. } in Fields::of(all, kind, notes).into_entries() {
+            for Entry { key: name, mut node, line } in Fields::of(all, kind, notes).into_entries() {
                 let key = format!("{kind}.{name}");
                 let is_inline = node.remove("content").is_some();
                 self.variables.interpolate(&mut node, &key, notes)?;
                 let fields = Fields::of(node, key, notes);
                 match kind {
-                    "volumes" => keys::finish_volume(fields, notes),
+                    "volumes" => {
+                        let Some(own) = keys::finish_volume(fields, notes) else { continue };
+                        if self.deployed.is_some_and(|app| !app.volumes.is_empty()) {
+                            let what = "a deployed volume keeps its data under its key, whatever `name` says";
+                            notes.lost(line, &format!("volumes.{name}.name"), what);
+                        }
+                        self.volume_names.insert(name, own);
+                    }
                     "networks" => keys::finish_network(fields, notes),
                     _ => {
                         let content = self.content(fields, is_inline, notes);

@@ -77,6 +77,7 @@ fn secret(grant: &Grant, draft: &mut Draft, project: &mut Project<'_>, notes: &m
     let name = path.strip_prefix(FOLDER).and_then(|rest| rest.strip_prefix('/')).unwrap_or_default();
     let env = &mut draft.service.env;
     if is_environment_name(name) && env.iter().all(|variable| variable.name != name) {
+        notes.lost(*line, &key, "every user can read the file, and a variable of the same name has its path");
         return env.push(Variable { name: name.to_owned(), line: *line, value: file });
     }
     let pointer = Setting::Text(path.clone());

@@ -75,7 +75,7 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>
             // It only keeps that mount from hiding a folder of the image, such as `node_modules`.
             Kind::Volume
                 if one.source.is_empty() && code.iter().any(|code| is_within(&one.path, &code.path)) => {}
-            Kind::Volume => add_volume(draft, one, &key),
+            Kind::Volume => add_volume(draft, one, &key, project),
             Kind::Bind => bind(draft, one, &key, project, notes),
             Kind::Tmpfs => tmpfs(draft, (one.line, &key), &one.path, notes),
             Kind::Other => notes.todo(one.line, &key, "only volumes, files and folders can be mounted"),
@@ -170,7 +170,7 @@ fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, n
                 format!("`{source}` becomes an empty volume: copy its files in with `atoll exec`"),
             );
         }
-        add_volume(draft, one, key);
+        add_volume(draft, one, key, project);
     } else {
         mount(draft, (*line, key), source, path.clone(), project, notes);
         if !is_read_only && !is_file {
@@ -213,16 +213,17 @@ pub(super) fn mount(
     draft.service.settings.mounts.push(Mount { source: source.to_owned(), path });
 }
 
-fn add_volume(draft: &mut Draft, one: &Attachment, key: &str) {
+fn add_volume(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>) {
     let Attachment { line, source, path, .. } = one;
     // The name identifies the data, so it must not depend on the deploying machine, or on the order of the entries.
     let name = if one.kind == Kind::Bind || source.is_empty() { path } else { source };
+    let own_name = project.volume_names.get(source).filter(|_| one.kind == Kind::Volume);
     draft.service.volumes.push(Volume {
         line: *line,
         key: key.to_owned(),
         name: name.clone(),
         path: path.clone(),
-        source: source.clone(),
+        source: own_name.map_or_else(|| source.clone(), |name| format!("name:{name}")),
         owner: None,
         is_read_only: one.is_read_only,
     });

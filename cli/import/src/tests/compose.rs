@@ -319,6 +319,19 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
 }
 
 #[test]
+fn volumes_with_one_name_are_shared_and_a_database_s_tools_get_no_port() {
+    let text = "services:
+  db: { image: postgres, volumes: ['a:/data'], command: sh -c 'sleep 5 && postgres' }
+  tools: { image: postgres, volumes: ['b:/data'], entrypoint: [sleep, infinity] }
+volumes: { a: { name: same }, b: { name: same } }";
+    let (manifest, _) = deployed(text, &[]);
+    let (db, tools) = (service(&manifest, "db"), service(&manifest, "tools"));
+    assert_eq!((db.protocol, tools.protocol), (Protocol::Tcp, Protocol::None));
+    assert_eq!(tools.shared_volumes[0].from.as_str(), "db");
+    assert_eq!(tools.release.strategy, atoll_model::release::Strategy::Immediate);
+}
+
+#[test]
 fn services_meet_as_under_compose() {
     let text = "services:
   web: { image: a, hostname: front, depends_on: [php, api], environment: { a.b: c, BACKEND: 'http://api:81' } }

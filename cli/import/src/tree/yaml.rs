@@ -30,7 +30,13 @@ pub(crate) fn read(text: &str, notes: &mut Notes) -> Result<Node, ImportError> {
                 notes.todo(further.unwrap_or(line), "---", what);
                 break;
             }
-            event => builder.take(event, line)?,
+            event => {
+                if let Some(name) = builder.reformatted_variable(&event) {
+                    let what = "the value stays as written, where Compose and other YAML readers reformat the number: put it in quotes";
+                    notes.lost(line, name, what);
+                }
+                builder.take(event, line)?;
+            }
         }
     }
     Ok(builder.root.unwrap_or(Node { line: 1, value: Value::Null }))
@@ -76,6 +82,17 @@ struct Builder {
 }
 
 impl Builder {
+    /// The variable that gets a plain scalar such as `1.50` or `007`, if the event is one.
+    fn reformatted_variable(&self, event: &Event<'_>) -> Option<&str> {
+        let Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. } = event else { return None };
+        let name = &self.open.last()?.key.as_ref()?.key;
+        let is_number =
+            value.starts_with(|first: char| first.is_ascii_digit()) && !name.contains(char::is_lowercase);
+        let formatted = value.parse::<u64>().map(|whole| whole.to_string());
+        let formatted = formatted.ok().or_else(|| Some(value.parse::<f64>().ok()?.to_string()))?;
+        (is_number && formatted != **value).then_some(name)
+    }
+
     fn take(&mut self, event: Event<'_>, line: usize) -> Result<(), ImportError> {
         match event {
             Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
