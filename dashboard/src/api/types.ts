@@ -2257,6 +2257,8 @@ export type QuotaUsage = {
 /** An organization's quotas. */
 export type QuotaView = {
   org: string;
+  /** With `require_microvms`, the services that were deployed before that, as `APP/SERVICE`. */
+  outside_microvms: string[];
   /** What holds, with the defaults. */
   quotas: Quotas;
   /** What an operator has set. */
@@ -2292,6 +2294,8 @@ export type Quotas = {
   memory_bytes?: number | null;
   /** HTTP requests to all apps at all edges, such as `1000/s` or `5000000/d`. */
   requests?: string | null;
+  /** Whether each service that is deployed gets `microvm`. */
+  require_microvms?: boolean;
   /** The sum of the volumes' `size` over those instances, and over the volumes that no instance has. */
   volume_bytes?: number | null;
 };
@@ -2889,6 +2893,8 @@ export type ServiceSpec = {
   limits?: RequestLimits;
   /** Ports of the edges that lead to it without HTTP. A change replaces no instance. */
   listeners?: Listener[];
+  /** Whether each of its instances and jobs has a kernel of its own. */
+  microvm?: boolean;
   /** How long the first new instance must have been healthy before old ones drain or the deploy ends, ms. Default: the platform's default. */
   min_healthy_ms?: number | null;
   /** Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1. */
@@ -2923,6 +2929,8 @@ export type ServiceSpec = {
   scrub_command?: string[];
   /** Environment variables with secrets, which hosts get from control. */
   secrets?: Record<string, SecretUse>;
+  /** The volumes that it mounts from another service. It runs on their host. */
+  shared_volumes?: SharedVolume[];
   /** Set if the edges serve the files of its bundle. It then has nothing to run, and no regions. */
   site?: StaticSite | null;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */
@@ -3070,6 +3078,18 @@ export type SettingsView = {
 export type Severity = "ok" | "warning" | "error";
 
 export type Share = string;
+
+/** A mount of another service's volume. */
+export type SharedVolume = {
+  /** The service that has the volume. */
+  from: ServiceName;
+  /** The volume's name there. */
+  name: VolumeName;
+  /** Where a container sees it, absolute. */
+  path?: string | null;
+  /** Whether a container can only read it. */
+  read_only?: boolean;
+};
 
 /** How people sign in to this platform. */
 export type SignInMethods = {
