@@ -228,8 +228,8 @@ async fn forward(machine: &Machine, here: &Path) -> io::Result<()> {
 }
 
 fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<String> {
-    let kind =
-        format!("microvm,accel={},x-option-roms=off,isa-serial=on,rtc=on,pit=on,pic=on", machine.accelerator);
+    // The emulator's cache of translated code would grow to 1 GiB, far beyond `OVERHEAD_BYTES`.
+    let accelerator = machine.accelerator.replace("tcg", "tcg,tb-size=96");
     let share = |id: &str, path: &Path| {
         // Commas separate options, and two stand for one.
         let path = path.display().to_string().replace(',', ",,");
@@ -249,7 +249,8 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
         None => user_network,
     };
     let own = [
-        ("-M", kind),
+        ("-M", "microvm,x-option-roms=off,isa-serial=on,rtc=on,pit=on,pic=on".to_owned()),
+        ("-accel", accelerator),
         ("-cpu", "max".to_owned()),
         ("-m", format!("{}M", machine.memory_bytes >> 20)),
         ("-smp", machine.processors.to_string()),
