@@ -6,10 +6,10 @@ use super::volume_order::{self, VolumeOrder};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, VolumeSet,
+    Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -74,16 +74,31 @@ pub(crate) fn of_surplus(order: &VolumeOrder, set: &VolumeSet) -> Option<String>
     Some(format!("the volumes {} on {} keep what was written to them, but {cause}", set.id, set.host))
 }
 
-/// Warns of the volumes of the further instances that an undone deploy had started.
+/// Warns of the volumes that were written only during a deploy that is undone: those of further instances, and those of a
+/// service's new owner.
 pub(super) fn of_undo(store: &Change<'_>, deploy: &Deploy) -> Vec<String> {
-    let of_service = |service: &ServiceName| {
+    let of_service = |(service, change): (&ServiceName, &ServiceChange)| {
         let cluster =
             ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: service.clone() };
         let order = VolumeOrder::read(store, &cluster);
         let used = order.surplus().filter(|set| set.used_ms >= deploy.started_ms);
-        Vec::from_iter(used.filter_map(|set| of_surplus(&order, set)))
+        let warnings = used.filter_map(|set| of_surplus(&order, set));
+        Vec::from_iter(warnings.chain(of_undone_owner(store, &cluster, change)))
     };
-    deploy.services.keys().flat_map(of_service).collect()
+    deploy.services.iter().flat_map(of_service).collect()
+}
+
+fn of_undone_owner(store: &Change<'_>, cluster: &ClusterName, change: &ServiceChange) -> Option<String> {
+    let owner = |id: &Option<RevisionId>| {
+        Some(store.get::<Revision>(RevisionKey(cluster, id.as_ref()?))?.spec.volume_owner(cluster))
+    };
+    let (before, during) = (owner(&change.from)?, owner(&change.to)?);
+    let sets = store.list::<VolumeSet>(&format!("{during}/"));
+    let set = sets.iter().find(|set| before != during && !set.is_new && !set.removing)?;
+    Some(format!(
+        "what `{}` wrote during this deploy is in the volumes {} of `{}` on {}, which it no longer uses",
+        cluster.service, set.id, during.service, set.host
+    ))
 }
 
 /// Why the service's next instance does not get these usable volumes; `None` if it does, or if one has them.

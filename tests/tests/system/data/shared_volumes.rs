@@ -42,6 +42,15 @@ fn a_single_writer_never_runs_twice() {
     let renamed = platform.manifest("album", &MANIFEST.replace("service.web", "service.site"));
     let refusal = platform.atoll().run_in(&renamed, &["deploy"]);
     assert!(refusal.code != 0 && refusal.stderr.contains("before `web` has stopped"), "{refusal:?}");
+
+    let failing = MANIFEST
+        .replace("store", "other")
+        .replace(r#"["sleep", "3600"]"#, r#"["sh", "-c", "sleep 1; exit 1"]"#);
+    let failure = platform.atoll().run_in(&platform.manifest("album", &failing), &["deploy", "--leave-data"]);
+    assert!(
+        failure.code != 0 && failure.stderr.contains("what `web` wrote during this deploy"),
+        "{failure:?}"
+    );
 }
 
 #[test]
