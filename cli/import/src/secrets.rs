@@ -44,7 +44,12 @@ pub(crate) fn is_secret(name: &str, value: &str) -> bool {
 pub(crate) fn is_secret_as_a_whole(name: &str, value: &str) -> bool {
     let is_switch =
         ["", "true", "false", "yes", "no", "0", "1"].iter().any(|word| value.eq_ignore_ascii_case(word));
-    let is_it = is_secret_name(name) || BEGINNINGS.iter().any(|begins| value.starts_with(begins));
+    // Neo4j's `user/password`, and the like.
+    let is_login = name.to_uppercase().ends_with("_AUTH")
+        && !value.starts_with('/')
+        && !value.contains("://")
+        && value.contains(['/', ':']);
+    let is_it = is_secret_name(name) || is_login || BEGINNINGS.iter().any(|begins| value.starts_with(begins));
     is_it && !is_switch && !value.starts_with("/run/secrets/")
 }
 
@@ -59,8 +64,12 @@ pub(crate) fn is_secret_name(name: &str) -> bool {
         || ["APIKEY", "PASSWORD", "SECRET"].iter().any(|end| name.ends_with(end))
 }
 
-/// Whether a URL has a password, as in `postgres://user:password@host/name`.
+/// Whether a URL has a password, as in `postgres://user:password@host/name`, or a DSN of Go's MySQL driver has.
 fn has_password(value: &str) -> bool {
+    let login = value.split_once("@tcp(").and_then(|(login, _)| login.rsplit_once(':'));
+    if login.is_some_and(|(_, password)| !password.is_empty()) {
+        return true;
+    }
     let Some((_, rest)) = value.split_once("://") else { return false };
     let user = rest.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
     // `//host:80/@me` has a port there, and no password.

@@ -45,18 +45,30 @@ pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
 
 fn hide_in_words(words: &mut [String], name: &str, table: &mut SecretTable) {
     let mut previous = String::new();
+    let has_client = |clients: &[&str]| {
+        let mut programs = words.iter().flat_map(|word| word.split([' ', '/', '\n']));
+        programs.any(|program| clients.contains(&program))
+    };
+    let is_mysql =
+        has_client(&["mysql", "mysqladmin", "mysqldump", "mariadb", "mariadb-admin", "mariadb-dump"]);
+    let is_redis = has_client(&["redis-cli", "valkey-cli"]);
     for word in words {
         let is_value = BEFORE_PASSWORD.contains(&format!("{previous} ").as_str()) && is_literal(word);
         let is_after_auth = previous == "-a";
         previous.clone_from(word);
         *word =
             if is_value { table.literal(name, word).to_string() } else { hide_passwords(word, name, table) };
-        // `mysql -pPASSWORD` and `redis-cli -a PASSWORD` are told from other options by a value that is known.
-        for flag in [" -p", " -a "] {
-            let spaced = replace_after(&format!(" {word}"), flag, |value| table.marker_of(value));
+        // `mysql -pPASSWORD` and `redis-cli -a PASSWORD` are told from other options by their program, or by a known value.
+        let mut marker = |value: &str, is_client: bool| {
+            // `-P3306` is MySQL's port.
+            let is_new = is_client && is_literal(value) && value.parse::<u16>().is_err();
+            table.marker_of(value).or_else(|| is_new.then(|| table.literal(name, value)))
+        };
+        for (flag, is_client) in [(" -p", is_mysql), (" -a ", is_redis)] {
+            let spaced = replace_after(&format!(" {word}"), flag, |value| marker(value, is_client));
             spaced.strip_prefix(' ').unwrap_or(&spaced).clone_into(word);
         }
-        if let Some(marker) = table.marker_of(word).filter(|_| is_after_auth) {
+        if let Some(marker) = is_after_auth.then(|| marker(word, is_redis)).flatten() {
             *word = marker.to_string();
         }
     }

@@ -25,6 +25,32 @@ pub(super) fn settle(drafts: &mut [Draft], deployed: Option<&DeployedApp>, notes
         }
     }
     refuse_unshared(drafts, notes);
+    note_lifecycles(drafts, notes);
+}
+
+/// Names the two uses of a shared volume that work under Compose, and fail a deploy here.
+fn note_lifecycles(drafts: &[Draft], notes: &mut Notes) {
+    let shares_with = |draft: &Draft, owner: &Draft| {
+        draft.service.volumes.iter().any(|volume| volume.owner.as_ref() == Some(&owner.service.name))
+    };
+    for draft in drafts {
+        let needed =
+            order::needs(drafts, draft).map(|needed| &drafts[needed]).find(|other| shares_with(other, draft));
+        if let Some(other) = needed {
+            let what = format!(
+                "it owns the volumes, so it starts before `{}`: it must wait for that service instead of exiting",
+                other.service.name
+            );
+            notes.lost(draft.service.line, &draft.key_of("depends_on"), what);
+        }
+        let is_shared = drafts.iter().any(|other| shares_with(other, draft) || shares_with(draft, other));
+        let writes = draft.service.volumes.iter().any(|volume| !volume.is_read_only);
+        if is_shared && writes && !draft.service.listens && !draft.restarts {
+            let what =
+                "it must keep running: if it only fills the volume, end its command with `sleep infinity`";
+            notes.lost(draft.service.line, &draft.key, what);
+        }
+    }
 }
 
 fn has_replicas(draft: &Draft) -> bool {

@@ -129,6 +129,19 @@ fn a_secret_in_a_command_reaches_the_program_unchanged() {
 }
 
 #[test]
+fn passwords_in_the_forms_of_common_clients_are_secrets() {
+    for setting in [
+        "environment: { DSN: 'user:hidden@tcp(db:3306)/x' }",
+        "environment: { NEO4J_AUTH: neo4j/hidden }",
+        "healthcheck: { test: [CMD, redis-cli, -a, hidden, ping] }",
+        "command: sh -c 'mysqldump -P3306 -uroot -phidden x'",
+    ] {
+        let (_, import) = deployed(&format!("services: {{ a: {{ image: a, {setting} }} }}"), &[]);
+        assert!(!import.manifest.contains("hidden") && to_do(&import).is_empty(), "{}", import.manifest);
+    }
+}
+
+#[test]
 fn a_deploy_without_dotenv_keeps_the_app_s_secret() {
     let app = DeployedApp { secrets: ["DB_PASSWORD".to_owned()].into(), ..DeployedApp::default() };
     let (manifest, import) = imported(STACK, &BESIDE[..3], Some(&app));
@@ -223,7 +236,7 @@ fn services_listen_on_the_ports_that_others_use() {
     let tcp = |port| (port, Protocol::Tcp);
     assert_eq!(
         ["api", "mail", "php", "game", "worker"].map(|name| port(&manifest, name)),
-        [tcp(None), tcp(Some(2525)), tcp(Some(9000)), tcp(Some(25565)), (None, Protocol::None)]
+        [(None, Protocol::None), tcp(Some(2525)), tcp(Some(9000)), tcp(Some(25565)), (None, Protocol::None)]
     );
     assert_eq!(manifest.services.values().filter(|spec| spec.public).count(), 1);
 }
@@ -313,6 +326,10 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
                 (owner, None)
             );
         }
+    }
+    let (_, import) = deployed(&text.replace("'./data:/other', ", "'./data:/other', 'own:/own', "), &[]);
+    for note in ["starts before `web`", "must keep running"] {
+        assert!(import.notes.iter().any(|one| one.what.contains(note)), "{:#?}", import.notes);
     }
     let (_, import) = deployed(&text.replace("'./data:/other'", "'own:/other'"), &[]);
     assert!(to_do(&import)[0].contains("share no files"));
