@@ -16,9 +16,12 @@ const PORT_TTL: Duration = Duration::from_secs(3);
 /// Beyond this, the cache starts afresh.
 const CACHED_PORTS_MAX: usize = 256;
 
+/// A name, a port's number, and the query's protocol.
+type PortQuery = (MeshName, u16, &'static str);
+
 /// The answers to recent port queries, each with its expiry.
 #[derive(Debug, Default)]
-pub(super) struct PortCache(RefCell<HashMap<(MeshName, u16, &'static str), (bool, Instant)>>);
+pub(super) struct PortCache(RefCell<HashMap<PortQuery, (bool, Instant)>>);
 
 impl Mesh {
     /// Finds what is at a port of a name, for `transport` TCP or UDP; `None` also if nobody can tell.
