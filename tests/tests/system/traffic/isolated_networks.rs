@@ -268,6 +268,6 @@ fn a_fixed_port_needs_isolation() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--no-isolate"]));
     let folder = platform.manifest("fixed", &worker("fixed", "").replace("port = false", "port = 5432"));
-    let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(3);
+    let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(2);
     assert!(refused.stderr.contains("host.network"), "{refused:?}");
 }
