@@ -85,7 +85,7 @@ pub struct Config {
     pub egress_deny: Vec<EgressRule>,
     /// Whether programs without a container are separated from each other. Default `auto`.
     pub sandbox: SandboxMode,
-    /// What virtual machines are made of, for services with `microvm` and for the sandbox `vm`.
+    /// Boot files and defaults of microVMs, for services with `microvm` and for the sandbox `vm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vm: Option<VmConfig>,
     /// The limits and the surroundings of builds.

@@ -409,7 +409,7 @@ impl HostView {
         self.network.report()
     }
 
-    /// What the host announces to control's scheduler.
+    /// The features that the host announces to control's scheduler.
     #[must_use]
     pub fn features(&self, runs_builds: bool) -> HostFeatures {
         let images = self.image_support();

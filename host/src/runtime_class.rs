@@ -2,7 +2,7 @@
 
 use atoll_model::ServiceSpec;
 
-/// What separates a program from the others on its host.
+/// The kind of isolation between a program and the others on its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RuntimeClass {
     /// Nothing: it runs as the host's user.

@@ -109,7 +109,7 @@ impl Instance {
         self.context.runtime.sandboxes.cgroups.of_org(&self.saved.cluster.org)
     }
 
-    /// Who its sandbox is for.
+    /// The specification of the instance's sandbox.
     pub(super) fn occupant(&self) -> SandboxSpec {
         // The files and volumes of an image are in its container.
         let (saved, has_files) = (&self.saved, !self.has_image());
@@ -146,7 +146,7 @@ impl Instance {
         }
     }
 
-    /// What its sandbox limits. The host decides that for a build.
+    /// The resource limits of its sandbox. A build has those of the host's configuration.
     pub(super) fn resources(&self) -> Resources {
         match self.saved.build.is_some() && self.context.runtime.sandboxes.is_on {
             // Its programs and image builds run without limits too.

@@ -48,7 +48,7 @@ impl ServiceSpec {
         self.shared_volumes.iter().filter(move |shared| is_single && !shared.read_only)
     }
 
-    /// What is wrong with its shared volumes, whatever their owner is like.
+    /// The first validation error of its shared volumes that does not depend on their owner.
     pub(super) fn shared_volume_fault(&self) -> Option<&'static str> {
         let (first, all) = (self.shared_volumes.first()?, || self.shared_volumes.iter());
         let rules = [

@@ -8,11 +8,11 @@ const TCP_LISTEN: &str = "0A";
 /// The addresses at which a port receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortBinding {
-    /// None.
+    /// No socket has the port.
     Unbound,
-    /// Only 127.0.0.1.
+    /// Its sockets are bound only to 127.0.0.1.
     Loopback,
-    /// Any other.
+    /// A socket is bound to another address, or to all.
     Open,
 }
 
