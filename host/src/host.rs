@@ -413,7 +413,7 @@ impl HostView {
     #[must_use]
     pub fn features(&self, runs_builds: bool) -> HostFeatures {
         let images = self.image_support();
-        let program_vms = self.sandboxes.offers_vms() && self.network.isolates(true);
+        let program_vms = self.sandboxes.offers_vms && self.network.isolates(true);
         let may_have_engine = matches!(images.containers, ProbeResult::Passed | ProbeResult::Pending);
         HostFeatures {
             container_engine: images.containers == ProbeResult::Passed,

@@ -169,6 +169,8 @@ pub(crate) struct Sandboxes {
     vm: Option<VmConfig>,
     /// Whether its microVMs get tap devices.
     has_taps: bool,
+    /// Whether it can run services with `microvm`.
+    pub(crate) offers_vms: bool,
     /// Whether it refuses programs with a limit of memory.
     pub(crate) lacks_limits: bool,
 }
@@ -223,8 +225,12 @@ impl Sandboxes {
         }
         let has_taps = config.vm.is_some() && vm::tap::is_available();
         let obstacle = config.vm.as_ref().and_then(|vm| tried.and_then(|()| check_vm(Some(vm))).err());
-        if config.vm.is_some() && (obstacle.is_some() || !has_taps) {
-            let why = obstacle.as_deref().unwrap_or("a tap device needs iproute2 and the current `vm.conf`");
+        let refusal = config.vm.as_ref().and_then(|vm| {
+            let tap_fault =
+                || (!has_taps).then(|| "a tap device needs iproute2 and the current `vm.conf`".to_owned());
+            obstacle.clone().or_else(|| vm::kernel::fault(&vm.images.join("kernel"))).or_else(tap_fault)
+        });
+        if let Some(why) = &refusal {
             tracing::warn!(why, "this host has `[host.vm]`, and can't run services with `microvm`");
         }
         Ok(Self {
@@ -235,6 +241,7 @@ impl Sandboxes {
             cgroups: Cgroups::find(config.slice.as_ref()),
             mode: config.sandbox,
             has_taps,
+            offers_vms: config.vm.is_some() && refusal.is_none(),
             lacks_limits: match config.sandbox {
                 SandboxMode::Off | SandboxMode::Vm => false,
                 SandboxMode::Auto | SandboxMode::On => !is_on || !Hierarchy::find().limits_memory(),
@@ -253,11 +260,6 @@ impl Sandboxes {
             SandboxMode::Auto if data_dir.join(USERS_FILE).exists() => check_root().map_err(cannot_sandbox),
             SandboxMode::Auto | SandboxMode::Off => Ok(()),
         }
-    }
-
-    /// Whether it can run services with `microvm`.
-    pub(crate) const fn offers_vms(&self) -> bool {
-        self.vm.is_some() && self.has_taps
     }
 
     /// Whether a service would get a microVM without a tap device.

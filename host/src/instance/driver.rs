@@ -119,7 +119,7 @@ impl RuntimeDriver for MicroVmDriver {
     fn start<'a>(&self, instance: &'a mut Instance) -> BoxFuture<'a, Result<Process, String>> {
         let (spec, guest) = (&instance.saved.spec, instance.program.guest.take());
         let obstacle = match instance.context.network_identity(&instance.saved) {
-            _ if spec.microvm && !instance.context.runtime.sandboxes.offers_vms() => {
+            _ if spec.microvm && !instance.context.runtime.sandboxes.offers_vms => {
                 "it needs a microVM, and its host can't start any: the host's log says why"
             }
             _ if !spec.shared_volumes.is_empty() => {

@@ -7,6 +7,7 @@ pub(super) mod exec;
 pub(crate) mod export;
 pub(crate) mod image;
 mod initrd;
+pub(super) mod kernel;
 pub(super) mod tap;
 pub(crate) mod transport;
 

@@ -115,6 +115,14 @@ backup.before = ["sh", "-c", "cat /dev/shm/in-guest >>$VOLUME_DATA/log"]
 const START: &str = "trap 'echo stopped >>$VOLUME_DATA/log; exit' INT; echo hook >/dev/shm/in-guest
 busybox httpd -f -p 127.0.0.1:$PORT";
 const APPEND: &str = "#!/bin/sh\necho; echo app >>$VOLUME_DATA/log; cat $VOLUME_DATA/log\n";
+const WRITE_BESIDE_MMAP: &str = r#"cd $VOLUME_DATA; printf 00 >page; /usr/bin/python3 -ISc '
+import mmap, os
+file = os.open("page", os.O_RDWR)
+page = mmap.mmap(file, 2)
+page[0] = ord("1")
+os.pwrite(file, b"2", 1)
+os.fsync(file)
+page.flush()'; cat page"#;
 
 #[test]
 fn the_program_its_commands_and_backups_see_one_volume() {
@@ -136,6 +144,7 @@ fn the_program_its_commands_and_backups_see_one_volume() {
             .contains("failure")
     );
     assert_eq!(append(), "app\nexec\napp\n");
+    assert_eq!(exec(WRITE_BESIDE_MMAP).expect_code(0).stdout, "12");
     let _backup = atoll.run(&["backups", "create", "journal/web"]).expect_code(0);
     let backup = platform.api("/v1/backups?app=journal")[0]["id"].as_str().unwrap().to_owned();
 
