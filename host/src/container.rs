@@ -17,6 +17,7 @@ mod image;
 mod kept;
 mod layout;
 mod libpod;
+mod monitor;
 mod oci_index;
 pub(crate) mod oci_process;
 mod owners;

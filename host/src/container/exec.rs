@@ -2,6 +2,7 @@
 
 use super::engine::{Engine, EngineError};
 use super::frames::Frames;
+use super::monitor;
 use crate::check::CheckError;
 use crate::process::{SavedProcess, signal_group};
 use atoll_process::Stat;
@@ -32,8 +33,9 @@ pub(crate) async fn exec(
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let said = tokio::time::timeout_at(deadline, said(engine, id)).await.ok().transpose().map_err(failed)?;
     let facts = ended(engine, id, deadline).await.map_err(failed)?;
+    process(&facts).iter().for_each(|process| signal(process, Signal::KILL));
+    monitor::release(id.clone());
     let Some((output, errors)) = said.filter(|_| facts["Running"] != true) else {
-        process(&facts).iter().for_each(|process| signal(process, Signal::KILL));
         return Err(CheckError::ExecTimeout(name, timeout_ms));
     };
     match facts["ExitCode"].as_i64() {

@@ -172,6 +172,15 @@ impl Engine {
         }
     }
 
+    /// Counts the processes that monitor a command in one of its containers.
+    #[must_use]
+    pub fn command_monitors(&self) -> usize {
+        let folder = self.folder.path().to_string_lossy();
+        let lines = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let lines = lines.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
+        lines.filter(|line| line.contains("--exec-process-spec") && line.contains(&*folder)).count()
+    }
+
     /// Stops the registry.
     pub fn stop_registry(&mut self) {
         if let Some(mut registry) = self.registry.take() {

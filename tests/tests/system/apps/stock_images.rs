@@ -65,6 +65,8 @@ fn stock_images_run_as_under_docker_run() {
     assert_eq!(sh(&platform, "cache", "redis-cli config get maxmemory | tail -1"), "7340032");
     assert_eq!(sh(&platform, "cache", "df -m --output=size /dev/shm | tail -1"), "100");
 
+    // podman alone would keep the monitors of each check until after the next.
+    wait_until("finished checks leave no processes", SOON, || engine.command_monitors() == 0);
     each_service_has_user_ids_of_its_own(&platform);
     exec_is_as_beside_a_program(&platform);
     data_survives_a_restart_and_a_restore(&platform);

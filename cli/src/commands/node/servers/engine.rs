@@ -10,7 +10,7 @@ use std::path::Path;
 
 pub(super) const CONFIG_FILE: &str = "/etc/containers/containers.conf.d/50-atoll.conf";
 const CONFIG: &str = "# With crun and AppArmor, the processes of a container can't signal each other.\n[engine]\nruntime = \"runc\"\n\
-    # Each health check leaves two processes for this many seconds.\nexit_command_delay = 20\n";
+    # Each command in a container leaves two processes for this many seconds.\nexit_command_delay = 20\n";
 const PODMAN_SOCKET: &str = "/run/podman/podman.sock";
 const PODMAN_MAJOR_MIN: u32 = 4;
 pub(super) const DECLINE: &str = "for a server without containers and image builds, add --no-containers";
