@@ -201,7 +201,13 @@ fn read_shared(
     let from = text
         .parse::<ServiceName>()
         .map_err(|error| problems.add(at, &table.path_of("from"), error.to_string()));
-    Some(SharedVolume { from: from.ok()?, name: volume.name.clone(), path: volume.path.clone(), read_only })
+    Some(SharedVolume {
+        from: from.ok()?,
+        name: volume.name.clone(),
+        path: volume.path.clone(),
+        read_only,
+        concurrent_writes: false,
+    })
 }
 
 #[cfg(test)]

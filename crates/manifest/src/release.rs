@@ -87,6 +87,7 @@ fn read_region(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use crate::parse;
+    use atoll_model::release::Strategy;
     use std::path::Path;
 
     fn release(keys: &str) -> Result<String, String> {
@@ -99,6 +100,24 @@ mod tests {
             }
             Err(errors) => Err(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")),
         }
+    }
+
+    #[test]
+    fn a_single_writer_of_a_shared_volume_overlaps_only_if_it_says_so() {
+        let writer = |keys: &str| {
+            let service = "run = ['/bin/sh']\nvolume = [{ name = 'data'";
+            let text = format!(
+                "manifest = 2\napp = 'shop'\nregions.fra.min = 1\n[service.a]\n{service} }}]\n\
+                 [service.b]\n{service}, from = 'a' }}]\n{keys}"
+            );
+            parse(&text, "atoll.toml", Path::new("/")).unwrap().services.pop_last().unwrap().1
+        };
+        assert_eq!(writer("release.strategy = 'rolling'").release.strategy, Strategy::Rolling);
+        let mut spec = writer("");
+        assert_eq!(spec.release.strategy, Strategy::Immediate);
+        // As a caller of the API would send it.
+        spec.release.strategy = Strategy::default();
+        assert!(format!("{:?}", spec.volume_faults()).contains("would write at once"));
     }
 
     #[test]

@@ -23,6 +23,7 @@ use atoll_model::image::Volume;
 use atoll_model::mesh::CallTarget;
 use atoll_model::names::RegionName;
 use atoll_model::protocol::{AppProtocol, Protocol};
+use atoll_model::release::Strategy;
 use atoll_model::schedule::{Schedule, ScheduleError, TIME_ZONE_DEFAULT};
 use atoll_model::spec::{Check, CheckKind, Scale, ServiceSpec, keys};
 use atoll_model::telemetry::TelemetrySpec;
@@ -215,8 +216,14 @@ pub(super) fn read(
         telemetry: defaults.telemetry.clone(),
     };
     // A rolling deploy would run two servers on one database.
-    if spec.sole_writes().next().is_some() && !release::names_strategy(table) {
-        spec.release.strategy = atoll_model::release::Strategy::Immediate;
+    if spec.sole_writes().next().is_some() {
+        if !release::names_strategy(table) {
+            spec.release.strategy = Strategy::Immediate;
+        }
+        let overlaps = spec.release.strategy != Strategy::Immediate;
+        spec.shared_volumes
+            .iter_mut()
+            .for_each(|shared| shared.concurrent_writes = overlaps && !shared.read_only);
     }
     for (field, what) in spec.volume_faults() {
         let key = if field == "volumes" { "volume" } else { field };

@@ -3081,6 +3081,8 @@ export type Share = string;
 
 /** A mount of another service's volume. */
 export type SharedVolume = {
+  /** Whether a single instance and its successor may write it at once. Otherwise the strategy must be `immediate`. */
+  concurrent_writes?: boolean;
   /** The service that has the volume. */
   from: ServiceName;
   /** The volume's name there. */

@@ -130,6 +130,7 @@ mod tests {
             name: "data".parse().unwrap(),
             path: None,
             read_only: false,
+            concurrent_writes: false,
         }];
         let lease = |adopted| sharing.lease(&InstanceId::from_parts(1, 1), &owner, &volumes, adopted);
         let offer = |set| sharing.offer(&owner, set, vec![volumes[0].name.clone()]);

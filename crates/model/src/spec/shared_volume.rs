@@ -1,6 +1,7 @@
 //! Volumes that a service mounts from another one of its app, their owner (decision 116).
 
 use super::ServiceSpec;
+use crate::release::Strategy;
 use crate::{BackupSpec, ClusterName, ServiceName, Volume, VolumeName};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -19,6 +20,9 @@ pub struct SharedVolume {
     /// Whether a container can only read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// Whether a single instance and its successor may write it at once. Otherwise the strategy must be `immediate`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub concurrent_writes: bool,
 }
 
 impl SharedVolume {
@@ -69,6 +73,12 @@ impl ServiceSpec {
             (
                 self.image.is_none() && all().any(|shared| shared.read_only || shared.path.is_some()),
                 "only a container can have `read_only` or `path`",
+            ),
+            (
+                self.release.strategy != Strategy::Immediate
+                    && self.sole_writes().any(|shared| !shared.concurrent_writes),
+                "its instance and the next would write at once: set `release.strategy` to `immediate`, or allow it \
+                 with `concurrent_writes`",
             ),
         ];
         let of_path = || all().find_map(|shared| Volume::path_fault(shared.path.as_deref()?));
