@@ -5,6 +5,7 @@ mod adaptive;
 mod admission;
 mod backends;
 mod outcomes;
+mod revocation;
 mod scale_to_zero;
 mod utilization;
 
@@ -13,6 +14,7 @@ use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
 use self::backends::{Backends, PUBLIC_LOOPBACK, source_address};
 use self::outcomes::{Outcomes, PendingRequest, RequestState};
+use self::revocation::{Grant, OpenConnections};
 use self::utilization::Utilization;
 use crate::state::{InboundConfig, InboundPort};
 use crate::telemetry::Telemetry;
@@ -30,6 +32,7 @@ use atoll_proxy::http::upgrade::Upgrade;
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::sample::LogSampler;
 use atoll_proxy::{Body, Exchange, Handler, LoggedRequest, ProxyMetrics};
+use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
 use scale_to_zero::{ActiveRequests, ScaleToZero};
@@ -65,6 +68,7 @@ pub(crate) struct Inbound {
     own_id: SpiffeId,
     /// Number of requests that the access check has refused.
     denied_requests: Cell<u64>,
+    connections: OpenConnections,
     pub(crate) outcomes: Rc<Outcomes>,
     utilization: Utilization,
     /// Selects the failed requests that are logged.
@@ -126,6 +130,7 @@ impl Inbound {
             telemetry,
             own_id,
             denied_requests: Cell::new(0),
+            connections: OpenConnections::default(),
             outcomes: Rc::default(),
             utilization: Utilization::default(),
             failures: LogSampler::default(),
@@ -139,6 +144,12 @@ impl Inbound {
         self.load.set_limits(serving.limits.concurrency);
         let known = self.adaptive.take();
         self.adaptive.replace(is_adaptive(&serving).then(|| known.unwrap_or_else(AdaptiveLimit::new)));
+        // Without a policy, the host has not learned it yet, which is no reason to end a connection.
+        let revoked = serving.policy.as_ref().map_or(0, |policy| self.connections.enforce(policy));
+        if revoked > 0 {
+            self.denied_requests.set(self.denied_requests.get() + revoked);
+            warn!(count = revoked, own = %self.own_id, "connections were reset: their callers are no longer allowed");
+        }
         let rest = serving.rest;
         let way = |to: &InboundConfig| (to.address, to.network.clone(), to.protocol, to.limits.connect());
         if way(&before) != way(&serving) {
@@ -276,6 +287,9 @@ impl Inbound {
             }
             PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
         }
+        let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
+        let is_connection = carried != PayloadKind::Http || upgrade.is_some();
+        let grant = if is_connection { self.grant(&source, (carried, port), &head) } else { None };
         let present = self.presence.enter();
         let may_be_peer = port != InboundPort::Main && source != Source::Public && {
             let serving = self.serving.borrow();
@@ -299,11 +313,11 @@ impl Inbound {
             Source::Public => headers::limits_of(&head.headers, &own_limits),
             Source::Service(_) => own_limits,
         };
-        let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
         let mut request = for_instance(Request::from_parts(head, body), &source);
         let started = Instant::now();
         if carried == PayloadKind::Datagrams {
-            return boxed(|| self.pass_flow(request, (from, port), &limits, in_flight)).await;
+            let response = boxed(|| self.pass_flow(request, (from, port), &limits, in_flight)).await?;
+            return Ok(revocable(response, grant));
         }
         if from == PUBLIC_LOOPBACK {
             request.extensions_mut().insert(SourceAddress(from));
@@ -330,7 +344,7 @@ impl Inbound {
             if let Some(tap) = tap {
                 tap.attach(Sender::Server, response.body_mut());
             }
-            return Ok(response);
+            return Ok(revocable(response, grant));
         }
         let hops = HopTimings {
             gateway_us: None,
@@ -345,11 +359,27 @@ impl Inbound {
         if backend.is_http2() {
             response = response.map(|body| self.utilization.watch(body));
         }
+        if let Some(grant) = grant.filter(|_| response.body().size_hint().exact().is_none()) {
+            *response.body_mut() = grant.guard(std::mem::take(response.body_mut()));
+        }
         Ok(response)
     }
 }
 
 impl Inbound {
+    /// Registers a service's connection with the operation for which it was authorized.
+    fn grant(
+        &self,
+        source: &Source,
+        (payload, port): (PayloadKind, InboundPort),
+        head: &Parts,
+    ) -> Option<Grant> {
+        let Source::Service(caller) = source else { return None };
+        let request =
+            access::is_request(payload, port).then(|| (head.method.clone(), head.uri.path().to_owned()));
+        Some(self.connections.register(caller.clone(), request))
+    }
+
     /// Begins to count a connection's commands, if the instance is a database.
     fn tap(&self, source: &Source, upload: &mut Body) -> Option<CommandTap> {
         let protocol = self.serving.borrow().app_protocol?;
@@ -459,6 +489,13 @@ impl Handler for Inbound {
             }
             response
         }
+    }
+}
+
+fn revocable(response: Response<Body>, grant: Option<Grant>) -> Response<Body> {
+    match grant {
+        Some(grant) => response.map(|body| grant.guard(body)),
+        None => response,
     }
 }
 

@@ -107,10 +107,10 @@ pub(super) fn authorize_request(
         _ => None,
     };
     let asked = match carried {
-        // Rules that list requests are about declared ports.
-        PayloadKind::Http if matches!(port, InboundPort::Undeclared { .. }) => Operation::Bytes,
-        PayloadKind::Http => Operation::Http { method: head.method.as_str(), path: normal.as_ref() },
-        PayloadKind::Bytes | PayloadKind::Datagrams => Operation::Bytes,
+        _ if is_request(carried, port) => {
+            Operation::Http { method: head.method.as_str(), path: normal.as_ref() }
+        }
+        PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => Operation::Bytes,
         // It tells no more than a gateway's lookup, which the whole organization may use.
         PayloadKind::Probe | PayloadKind::PortQuery { .. } => {
             let is_of_org = matches!(&source, Source::Service(caller) if caller.org == *org);
@@ -122,6 +122,11 @@ pub(super) fn authorize_request(
         head.uri = with_path(&head.uri, path.as_str()).ok_or(DenyCause::Policy(DenyReason::AmbiguousPath))?;
     }
     Ok((source, carried, port))
+}
+
+/// Whether rules that list requests apply. They are about declared ports.
+pub(super) fn is_request(payload: PayloadKind, port: InboundPort) -> bool {
+    payload == PayloadKind::Http && !matches!(port, InboundPort::Undeclared { .. })
 }
 
 /// Finds a port by its name. With a network identity, the app's own services can also give any number.

@@ -159,6 +159,40 @@ fn rules_let_in_whom_they_list_for_what_they_list() {
     });
 }
 
+#[test]
+fn an_upgraded_connection_lasts_while_its_request_is_allowed() {
+    run(async {
+        let mesh = mesh();
+        let mut api = World::of(&mesh, API, |_| {}, own_app).await;
+        let port = free_port();
+        let tell = |state: &mut SidecarState| state.calls = vec![call(API, "http", port, &api)];
+        let web = World::of(&mesh, CLUSTER, |_| {}, tell).await;
+        until("it listens", || web.host.status.borrow().ports_open.len() == 1).await;
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let upgrade = b"GET /switch HTTP/1.1\r\nhost: api\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n";
+        // The instance answers each copy, also within the upgraded connection.
+        let mut exchange = async || {
+            stream.write_all(upgrade).await?;
+            let mut answer = Vec::new();
+            while !answer.ends_with(b"\r\n\r\nok") {
+                answer.push(stream.read_u8().await?);
+            }
+            std::io::Result::Ok(())
+        };
+        exchange().await.unwrap();
+        let peer = api.connect(mesh.workload(CLUSTER));
+        api.tell(|state| state.policy = None);
+        while refusal(&peer, asking("/")).await.is_none() {}
+        exchange().await.unwrap();
+        api.tell(|state| state.policy = Some(rules(&[CLUSTER], &["GET /switch", "GET /"])));
+        while refusal(&peer, asking("/")).await.is_some() {}
+        exchange().await.unwrap();
+        api.tell(|state| state.policy = Some(rules(&[CLUSTER], &["GET /other"])));
+        while refusal(&peer, asking("/")).await.is_none() {}
+        exchange().await.unwrap_err();
+    });
+}
+
 /// Free ports; nobody else takes them in the time that a test takes, or the sidecar says so.
 fn call(cluster: &str, protocol: &str, port: u16, called: &World) -> Call {
     let mut endpoint = Endpoint {
@@ -332,7 +366,11 @@ fn bytes_pass_both_ways_and_each_direction_ends_by_itself() {
         let mut http = http;
         http.headers_mut().insert("atoll-cluster", "default/shop/db".parse().unwrap());
         assert_eq!(refusal(&peer, http).await, Some(Reason::NotAuthorized));
+        let mut pooled = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        pooled.read_exact(&mut hello).await.unwrap();
         db.tell(|state| state.policy = Some(rules(&["default/shop/api"], &[])));
+        let ended = tokio::time::timeout(Duration::from_secs(10), pooled.read_u8()).await.unwrap();
+        assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset, "an open connection too");
         let reset = async {
             loop {
                 let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();

@@ -1,0 +1,107 @@
+//! Resets the open connections of a caller that the policy no longer allows. A pool would keep its access for good.
+
+use atoll_model::ClusterName;
+use atoll_proxy::{Body, BodyError, Side};
+use atoll_routing::authorize::{AuthorizationPolicy, Caller, Operation, authorize};
+use atoll_routing::path::normalize;
+use bytes::Bytes;
+use http::Method;
+use http_body::{Body as HttpBody, Frame};
+use slab::Slab;
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+/// The byte streams, UDP flows and upgraded connections of other services. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OpenConnections(Rc<RefCell<Slab<Connection>>>);
+
+#[derive(Debug)]
+struct Connection {
+    caller: ClusterName,
+    /// The method and path of the request that was upgraded.
+    request: Option<(Method, String)>,
+    is_revoked: bool,
+    reader: Waker,
+}
+
+/// A connection's entry, until it is dropped.
+pub(super) struct Grant {
+    connections: OpenConnections,
+    key: usize,
+}
+
+impl OpenConnections {
+    pub(super) fn register(&self, caller: ClusterName, request: Option<(Method, String)>) -> Grant {
+        let connection = Connection { caller, request, is_revoked: false, reader: Waker::noop().clone() };
+        Grant { connections: self.clone(), key: self.0.borrow_mut().insert(connection) }
+    }
+
+    /// Revokes those that `policy` refuses, and returns their number.
+    pub(super) fn enforce(&self, policy: &AuthorizationPolicy) -> u64 {
+        let mut count = 0;
+        for (_, connection) in self.0.borrow_mut().iter_mut() {
+            if !connection.is_revoked && !connection.is_allowed_by(policy) {
+                connection.is_revoked = true;
+                connection.reader.wake_by_ref();
+                count += 1;
+            }
+        }
+        count
+    }
+}
+
+impl Connection {
+    fn is_allowed_by(&self, policy: &AuthorizationPolicy) -> bool {
+        let path = self.request.as_ref().and_then(|(_, path)| normalize(path).ok());
+        let operation = self.request.as_ref().map_or(Operation::Bytes, |(method, _)| Operation::Http {
+            method: method.as_str(),
+            path: path.as_ref(),
+        });
+        authorize(Some(policy), Caller::Service(&self.caller), operation).is_ok()
+    }
+}
+
+impl Grant {
+    /// Fails a response's body when the grant is revoked, which resets both directions.
+    pub(super) fn guard(self, body: Body) -> Body {
+        Body::boxed(RevocableBody { grant: self, body })
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        self.connections.0.borrow_mut().remove(self.key);
+    }
+}
+
+struct RevocableBody {
+    grant: Grant,
+    body: Body,
+}
+
+impl HttpBody for RevocableBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Self { grant, body } = self.get_mut();
+        let mut connections = grant.connections.0.borrow_mut();
+        let connection = &mut connections[grant.key];
+        if connection.is_revoked {
+            let error = BodyError::new(Side::Local, "the caller is no longer allowed", BodyError::CANCEL);
+            return Poll::Ready(Some(Err(error)));
+        }
+        connection.reader.clone_from(context.waker());
+        drop(connections);
+        Pin::new(body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
