@@ -12,6 +12,7 @@ mod restore;
 mod retention;
 mod staging;
 mod verify;
+mod workers;
 
 pub use export::DamagePolicy;
 pub use metadata::RepositoryMetadata;

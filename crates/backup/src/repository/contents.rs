@@ -1,13 +1,13 @@
 //! Writes the contents of a backup's files, in bounded memory. The library's own restore holds twenty packs at a time,
 //! each decompressed as a whole.
 
-use super::BackupError;
 use super::reader::{BackupReader, Chunk};
+use super::{BackupError, workers};
 use crate::storage::Range;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 
 /// Each worker holds one range of a pack, and one decompressed chunk of at most 8 MiB.
 const WORKERS: usize = 8;
@@ -62,20 +62,8 @@ impl<'a> ContentWriter<'a> {
     pub(super) fn flush(&mut self) -> Result<(), BackupError> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.sort_by_key(|write| (write.chunk.pack, write.chunk.range.offset));
-        let runs = Mutex::new(batch.chunk_by(|one, next| share_request(&one.chunk, &next.chunk)));
-        let failure = OnceLock::new();
-        let next =
-            || runs.lock().unwrap_or_else(PoisonError::into_inner).next().filter(|_| failure.get().is_none());
-        std::thread::scope(|scope| {
-            for _ in 0..WORKERS {
-                scope.spawn(|| {
-                    if let Err(error) = std::iter::from_fn(next).try_for_each(|run| self.write_run(run)) {
-                        failure.get_or_init(|| error);
-                    }
-                });
-            }
-        });
-        failure.into_inner().map_or(Ok(()), Err)
+        let runs = batch.chunk_by(|one, next| share_request(&one.chunk, &next.chunk));
+        workers::try_for_each(WORKERS, runs, |run| self.write_run(run))
     }
 
     fn write_run(&self, run: &[ChunkWrite]) -> Result<(), BackupError> {

@@ -2,7 +2,7 @@
 //! threads take more than 100 ms to end.
 
 use super::read_ahead::ReadAhead;
-use super::{BackupError, Repository};
+use super::{BackupError, Repository, workers};
 use crate::source::FirstReadError;
 use crate::storage::{FileName, Range, RepositoryFileKind};
 use atoll_bundle::Digest;
@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 const SAMPLE_BYTES: u64 = 64 << 20;
+/// Each worker holds one pack, and one decompressed chunk.
+const WORKERS: usize = 4;
 
 /// The part of a new backup that is read before it counts. Providers charge for downloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,18 +95,23 @@ impl Repository {
             ReadBack::Sample => SAMPLE_BYTES,
             ReadBack::All => u64::MAX,
         };
+        let pack_fault = |pack: &FileName, cause: &str| fault(&format!("{}: {cause}", pack.path()));
+        let mut selection = Vec::new();
         for (id, usage) in used_packs(&restic, trees).map_err(|cause| fault(&cause))? {
             let pack = FileName::of(FileType::Pack, &id);
-            let fault = |cause: &str| fault(&format!("{}: {cause}", pack.path()));
+            let fault = |cause: &str| pack_fault(&pack, cause);
             let size = *sizes.get(pack.id()).ok_or_else(|| fault("it is missing"))?;
             let length = u32::try_from(size)
                 .ok()
                 .filter(|size| *size > usage.end)
                 .ok_or_else(|| fault("it is truncated"))?;
-            if budget_bytes == 0 {
-                continue;
+            if budget_bytes > 0 {
+                budget_bytes = budget_bytes.saturating_sub(size);
+                selection.push((pack, length, usage));
             }
-            budget_bytes = budget_bytes.saturating_sub(size);
+        }
+        workers::try_for_each(WORKERS, selection.into_iter(), |(pack, length, usage)| {
+            let fault = |cause: &str| pack_fault(&pack, cause);
             let whole =
                 storage.prefetch(&pack, Range { offset: 0, length }).map_err(|cause| fault(&cause))?;
             let is_intact = |chunk: &DataId| {
@@ -116,8 +123,8 @@ impl Repository {
             if Digest::of(&whole.content).to_string() != pack.id() || !usage.chunks.iter().all(is_intact) {
                 return Err(fault("it is damaged"));
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
