@@ -354,21 +354,26 @@ impl Plan {
 
     /// `root_id` is the host's id of the container's root, if it has a user namespace.
     async fn surroundings(&self, root_id: Option<u32>) -> Result<ContainerEnvironment, String> {
+        const UNREADABLE: &str = "its secrets can't be read on this host";
         let (folder, spec, own) = (self.folder.clone(), self.spec.clone(), self.own.clone());
         let read = move || {
-            let mut values = secrets::load(&folder.join(secrets::VARIABLES), &spec.secrets)?;
+            let mut values =
+                secrets::load(&folder.join(secrets::VARIABLES), &spec.secrets).ok_or(UNREADABLE)?;
             let files = container::secret_files(&spec, &mut values);
             for file in &files {
                 // The image's user reads it. On the host, nobody else gets into the folder.
-                std::fs::set_permissions(&file.source, std::fs::Permissions::from_mode(0o444)).ok()?;
-                give_to_root(file, root_id).ok()?;
+                std::fs::set_permissions(&file.source, std::fs::Permissions::from_mode(0o444))
+                    .and_then(|()| give_to_root(file, root_id))
+                    .map_err(|cause| {
+                        format!("its secret {} can't be given to the container: {cause}", file.target)
+                    })?;
             }
-            let referenced = secrets::load(&folder.join(templates::SECRETS), &templates::secrets(&spec))?;
-            values.extend(templates::render(&spec, &own, &referenced));
-            Some((values, files))
+            let referenced = secrets::load(&folder.join(templates::SECRETS), &templates::secrets(&spec));
+            values.extend(templates::render(&spec, &own, &referenced.ok_or(UNREADABLE)?));
+            Ok::<_, String>((values, files))
         };
-        let read = tokio::task::spawn_blocking(read).await.ok().flatten();
-        let (values, files) = read.ok_or("its secrets can't be read on this host")?;
+        let (values, files) =
+            tokio::task::spawn_blocking(read).await.map_err(|cause| cause.to_string())??;
         let mut environment = self.spec.env.clone();
         environment.extend(values);
         environment.extend(self.own.clone());
