@@ -175,18 +175,20 @@ fn only_its_host_says_that_a_job_has_stopped() {
     );
 }
 
-#[test]
-fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
-    let source = atoll_model::Bundle { digest: String::new(), size: 0 };
-    let order = atoll_model::build::BuildOrder::default();
-    let mut build = JobBuild {
+fn web_build() -> JobBuild {
+    JobBuild {
         service: "web".parse().unwrap(),
         key: String::new(),
-        source,
-        order,
+        source: atoll_model::Bundle { digest: String::new(), size: 0 },
+        order: atoll_model::build::BuildOrder::default(),
         microvm: false,
         result: None,
-    };
+    }
+}
+
+#[test]
+fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
+    let mut build = web_build();
     let (mut world, mut running) = (world(), Vec::new());
     let mut decide = |app: &str, build: &JobBuild, world: &World| {
         let (org, app) = app.split_once('/').unwrap_or(("default", app));
@@ -211,21 +213,10 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
 
 #[test]
 fn organizations_take_turns_at_the_builders() {
-    let build = |org: &str| {
-        let (source, order) = (atoll_model::Bundle { digest: String::new(), size: 0 }, Default::default());
-        let build = JobBuild {
-            service: "web".parse().unwrap(),
-            key: String::new(),
-            source,
-            order,
-            microvm: false,
-            result: None,
-        };
-        Job {
-            cluster: format!("{org}/shop/atoll-build").parse().unwrap(),
-            build: Some(build.into()),
-            ..job(None)
-        }
+    let build = |org: &str| Job {
+        cluster: format!("{org}/shop/atoll-build").parse().unwrap(),
+        build: Some(web_build().into()),
+        ..job(None)
     };
     let mut ended = Job { end: Some(JobEnd::default()), ..placed(build("b")) };
     ended.place.as_mut().unwrap().at_ms = 5;
