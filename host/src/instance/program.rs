@@ -25,6 +25,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
 
+const MICROVM_OUT_OF_MEMORY: &str =
+    "its microVM and QEMU needed more memory than they have: set `resources.memory`";
+
 /// The program of an instance.
 pub(super) struct ProgramState {
     pub(super) process: Option<Process>,
@@ -201,9 +204,13 @@ impl Instance {
             let oom_cause = cgroups.oom_cause(&instance);
             let exceeded = limit.filter(|_| oom_cause == Some(OomCause::OwnLimit));
             let mut oom_kill = reported_oom.unwrap_or_default();
-            if oom_cause.is_some() {
-                oom_kill =
-                    exceeded.map_or_else(|| HOST_OUT_OF_MEMORY.to_owned(), |limit| over_memory("", limit));
+            if let Some(cause) = oom_cause {
+                oom_kill = match (cause, exceeded) {
+                    (_, Some(limit)) => over_memory("", limit),
+                    // Only a microVM has a limit that its manifest does not name.
+                    (OomCause::OwnLimit, None) => MICROVM_OUT_OF_MEMORY.to_owned(),
+                    (OomCause::Host, None) => HOST_OUT_OF_MEMORY.to_owned(),
+                };
                 tail.push_str(&format!("it was killed: {oom_kill}"));
             }
             cgroups.remove(&instance);
