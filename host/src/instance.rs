@@ -192,6 +192,7 @@ impl Instance {
         self.watch_volume_generation();
         if self.program.process.is_some() {
             self.lease_volumes(self.saved.shared_volumes.clone());
+            self.begin_volume_trial();
             self.share_volumes();
         }
         if self.program.process.is_some() && self.saved.runtime_class().has_sandbox() {

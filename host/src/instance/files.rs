@@ -40,8 +40,8 @@ pub(super) struct ProgramInputs {
     pub(super) volumes: Option<VolumeLock>,
     /// Keeps another service's volumes in place for it.
     pub(super) lease: Option<VolumeLease>,
-    /// Whether its volumes have the note that a program has served with them.
-    pub(super) has_served: bool,
+    /// Whether the move of its volumes can still be undone, which would discard what clients write to them.
+    pub(super) is_on_trial: bool,
     /// The time of the next look for shortages, and the last result.
     pub(super) resource_check: Option<tokio::time::Instant>,
     pub(super) shortages: super::resources::Shortages,

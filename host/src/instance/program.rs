@@ -96,6 +96,7 @@ impl Instance {
                 self.watch_volume_sizes();
                 self.watch_data(start_ms);
                 self.watch_volume_generation();
+                self.begin_volume_trial();
                 self.share_volumes();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }

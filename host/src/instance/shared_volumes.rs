@@ -24,14 +24,20 @@ impl Instance {
         self.inputs.lease.is_some()
     }
 
-    /// Offers the volumes of a program that has started, or arranges for its stop when its lease is revoked.
-    pub(super) fn share_volumes(&mut self) {
-        let saved = &self.saved;
+    /// Lets other services mount the volumes on which its program has started.
+    pub(super) fn offer_volumes(&self) {
+        let (saved, inputs) = (&self.saved, &self.inputs);
         // The job that scrubs a preview's volumes has the real app's data.
-        if let Some(set) = saved.volumes.as_ref().filter(|_| self.inputs.volumes.is_some() && !saved.is_job) {
+        let is_shareable = inputs.volumes.is_some() && !inputs.is_on_trial && !saved.is_job;
+        if let Some(set) = saved.volumes.as_ref().filter(|_| is_shareable) {
             let names = saved.spec.volumes.iter().map(|volume| volume.name.clone()).collect();
             self.context.storage.volumes.sharing.offer(&saved.cluster, set, names);
         }
+    }
+
+    /// Offers the volumes of a program that has started, or arranges for its stop when its lease is revoked.
+    pub(super) fn share_volumes(&mut self) {
+        self.offer_volumes();
         let Some(revocation) = self.inputs.lease.as_ref().map(|lease| lease.revocation.clone()) else {
             return;
         };

@@ -187,7 +187,8 @@ impl Instance {
         self.sidecar.state.send_if_modified(|state| {
             let before =
                 (state.instance_port, state.draining, state.instance_ipv6, state.woken, state.holding);
-            let now = (port, draining, ipv6, sleep.woken(), self.supervisor.takes_over());
+            let holds = self.supervisor.takes_over() || self.inputs.is_on_trial;
+            let now = (port, draining, ipv6, sleep.woken(), holds);
             (state.instance_port, state.draining, state.instance_ipv6, state.woken, state.holding) = now;
             before != now
         });

@@ -171,16 +171,32 @@ impl Instance {
         }
     }
 
-    /// Notes on the disk that a move can't be undone any more, before the first request reaches the program.
+    /// Finds out whether its program runs on trial. If so, the sidecar holds requests, and no service shares the volumes.
+    pub(super) fn begin_volume_trial(&mut self) {
+        let volumes = &self.context.storage.volumes;
+        self.inputs.is_on_trial = self.saved.volumes.as_ref().is_some_and(|set| volumes.is_on_trial(set));
+        self.tell_sidecar();
+    }
+
+    /// Notes on the disk that a move can't be undone any more: once the program is healthy, or has accepted a call. The
+    /// sidecar passes calls to further ports at any time, since the members of a cluster need them to become healthy.
     pub(super) async fn end_volume_trial(&mut self) {
-        let serves = self.supervisor.checks_pass() && !self.inputs.has_served;
+        let has_accepted_call = || {
+            let status = self.sidecar.status.borrow();
+            status.requests > status.failures
+        };
+        let serves = self.inputs.is_on_trial && (self.supervisor.checks_pass() || has_accepted_call());
         let Some(set) = self.saved.volumes.clone().filter(|_| serves) else { return };
         let volumes = Arc::clone(&self.context.storage.volumes);
         match tokio::task::spawn_blocking(move || volumes.end_trial(&set)).await {
             Ok(Err(error)) => {
                 tracing::warn!(instance = %self.saved.instance, %error, "volumes stay on trial")
             }
-            _ => self.inputs.has_served = true,
+            _ => {
+                self.inputs.is_on_trial = false;
+                self.tell_sidecar();
+                self.offer_volumes();
+            }
         }
     }
 

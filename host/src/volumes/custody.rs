@@ -17,7 +17,7 @@ const INCOMING: &str = ".incoming.json";
 const RECEIVED: &str = ".received.json";
 /// The identity of a copy that another host's may have replaced.
 const FENCED: &str = ".fenced.json";
-/// Exists until a program has been healthy on a copy that was received.
+/// Exists until a program has served on a copy that was received.
 const TRIAL: &str = ".trial";
 
 /// The identity file of a copy that may not be used, if the folder has one.
@@ -80,6 +80,11 @@ impl Volumes {
         self.rename_identity(set, FENCED, identity::FILE)
     }
 
+    /// Whether [`Self::recall`] would give this copy up.
+    pub(crate) fn is_on_trial(&self, set: &ObjectId) -> bool {
+        self.folder_of(set).join(TRIAL).exists()
+    }
+
     /// Notes that clients may write to a received copy from now on.
     pub(crate) fn end_trial(&self, set: &ObjectId) -> Result<(), VolumeError> {
         let folder = self.folder_of(set);
@@ -96,7 +101,7 @@ impl Volumes {
             return Ok(true);
         }
         self.identity_of(set)?;
-        match folder.join(TRIAL).exists() {
+        match self.is_on_trial(set) {
             true => self.rename_identity(set, identity::FILE, FENCED).map(|()| true),
             false => Ok(false),
         }

@@ -1,0 +1,85 @@
+//! A move whose program listens on the new host, but never becomes healthy there, loses no acknowledged write.
+
+use atoll_testkit::{Options, Platform, require, wait_until};
+use std::fs;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const MANIFEST: &str = r#"manifest = 2
+app = "notes"
+regions.cdg.min = 1
+
+[service.db]
+run = ["python3", "db.py"]
+files = ["db.py"]
+port = 8000
+drain = "1s"
+timeout.headers = "1s"
+check = [{ kind = "exec", run = ["sh", "-c", "test $ATOLL_REGION = cdg"] }]
+volume = [{ name = "data" }]
+
+[service.sharer]
+run = ["sh", "-c", "echo $ATOLL_REGION >>$MARKS/sharer; exec sleep 3600"]
+files = []
+port = false
+env.MARKS = "@MARKS"
+volume = [{ name = "data", from = "db" }]
+
+[service.client]
+run = ["python3", "client.py"]
+files = ["client.py"]
+port = false
+env.MARKS = "@MARKS"
+"#;
+/// Stores a request's path before it answers, at its main port and at another. In `was`, it soon ends.
+const DB: &str = r#"import os, select, signal, socket
+if os.environ["ATOLL_REGION"] == "was": signal.alarm(4)
+servers = [socket.create_server(("", port)) for port in (8000, 8001)]
+while True:
+    with select.select(servers, [], [])[0][0].accept()[0] as stream:
+        if request := stream.recv(9999).decode():
+            with open(os.environ["VOLUME_DATA"] + "/log", "a") as log: print(request.split()[1][1:], file=log)
+            stream.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\n" + os.environ["ATOLL_REGION"].encode())
+"#;
+const CLIENT: &str = r#"import http.client, os, time
+marks = os.environ["MARKS"]
+for number in range(10000):
+    try:
+        connection = http.client.HTTPConnection("db", int(open(marks + "/port").read()), timeout=2)
+        connection.request("POST", f"/{number}")
+        if (response := connection.getresponse()).status == 200:
+            print(number, response.read().decode(), file=open(marks + "/acknowledged", "a"))
+    except (OSError, ValueError, http.client.HTTPException): pass
+    time.sleep(0.1)
+"#;
+
+#[test]
+fn a_move_is_undone_only_if_nobody_has_written() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let marks = platform.scratch("marks");
+    let read = |name: &str| fs::read_to_string(marks.join(name)).unwrap_or_default();
+    let folder = platform.manifest("notes", &MANIFEST.replace("@MARKS", marks.to_str().unwrap()));
+    fs::write(folder.join("db.py"), DB).unwrap();
+    fs::write(folder.join("client.py"), CLIENT).unwrap();
+    platform.deploy(&folder);
+    let id = platform.api("/v1/volumes")[0]["id"].as_str().unwrap().to_owned();
+    let move_under_load = |port: &str, valid_host: &str| {
+        fs::write(marks.join("port"), port).unwrap();
+        let count = read("acknowledged").lines().count();
+        wait_until("the client writes", TIMEOUT, || read("acknowledged").lines().count() > count + 2);
+        let failure = platform.atoll().run(&["volumes", "move", &id, "--to", "was"]).expect_code(1).stderr;
+        let acknowledged = read("acknowledged");
+        let volume = platform.data().join("nodes").join(valid_host).join("volumes").join(&id);
+        let log = fs::read_to_string(volume.join("data/log")).expect(&failure);
+        for (number, _) in acknowledged.lines().filter_map(|line| line.split_once(' ')) {
+            assert!(log.lines().any(|line| line == number), "write {number} is lost: {failure}");
+        }
+        failure
+    };
+
+    assert!(move_under_load("8000", "cdg1-host").contains("what the program has written there"));
+    assert!(!read("sharer").contains("was"));
+    assert!(move_under_load("8001", "was1-host").contains("so the volumes stay there"));
+    assert!(read("acknowledged").contains("was"), "the members of a cluster need such calls");
+}
