@@ -9,7 +9,7 @@ use crate::state::store::objects::{
     Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -177,7 +177,26 @@ fn abandonments(
             Some(Abandonment { description, needs_confirmation: !set.is_new })
         }));
     }
+    let services = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+    all.extend(services.filter_map(|(service, next)| {
+        let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: service.clone() };
+        let current = change.get::<Service>(&cluster)?.current?;
+        changed_owner(&cluster, &change.get::<Revision>(RevisionKey(&cluster, &current))?.spec, next)
+    }));
     all
+}
+
+/// Describes a service that gets other volumes in place of those that it shares.
+fn changed_owner(cluster: &ClusterName, now: &ServiceSpec, next: &ServiceSpec) -> Option<Abandonment> {
+    let SharedVolume { from, name, .. } = now.shared_volumes.first()?;
+    let owner = next.volume_owner(cluster).service;
+    (owner != *from && next.mounted_volumes().next().is_some()).then(|| Abandonment {
+        description: format!(
+            "`{}` no longer gets the data of the volume `{name}` of `{from}`, and goes on with the volumes of `{owner}`",
+            cluster.service
+        ),
+        needs_confirmation: true,
+    })
 }
 
 fn scale_down(VolumeSet { id, cluster, region, host, .. }: &VolumeSet) -> String {

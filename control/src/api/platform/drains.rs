@@ -11,7 +11,7 @@ use crate::state::store::objects::{
 };
 use crate::state::world::{InstanceState, World};
 use atoll_api_types::nodes::{DrainResponse, DrainView, DrainedNode, RemainingInstance};
-use atoll_model::{InstanceId, NameError, NodeName, OrgName, RegionName, Role, Roles};
+use atoll_model::{ClusterName, InstanceId, NameError, NodeName, ObjectId, OrgName, RegionName, Role, Roles};
 use atoll_process::clock::unix_ms;
 use axum::Json;
 use axum::extract::{Path, State};
@@ -57,6 +57,8 @@ struct DrainSnapshot {
     /// Clusters with healthy instances on hosts that are not drained.
     elsewhere: BTreeSet<String>,
     requirements: BTreeMap<InstanceId, Requirements>,
+    /// The services whose volumes the instances mount.
+    volume_owners: BTreeMap<InstanceId, ClusterName>,
     volumes: Vec<VolumeSet>,
     /// Whether the platform serves the zone's DNS records, or updates them elsewhere.
     manages_dns: bool,
@@ -84,12 +86,17 @@ impl DrainSnapshot {
                 elsewhere.insert(placement.cluster.to_string());
             }
         }
-        let requirements = |placement: &Placement| {
-            let revision = api.store.get::<Revision>(RevisionKey(&placement.cluster, &placement.revision))?;
-            Some((placement.instance.clone(), Requirements::of(&revision.spec)))
-        };
+        let (mut requirements, mut volume_owners) = (BTreeMap::new(), BTreeMap::new());
+        for Placement { instance, cluster, revision, .. } in placements.values().flatten() {
+            let Some(Revision { spec, .. }) = api.store.get(RevisionKey(cluster, revision)) else { continue };
+            requirements.insert(instance.clone(), Requirements::of(&spec));
+            if !spec.shared_volumes.is_empty() {
+                volume_owners.insert(instance.clone(), spec.volume_owner(cluster));
+            }
+        }
         Self {
-            requirements: placements.values().flatten().filter_map(requirements).collect(),
+            requirements,
+            volume_owners,
             manages_dns: api.config.dns_update.is_some() || world.serves_dns(),
             world,
             nodes: api.store.list::<Node>(""),
@@ -100,6 +107,15 @@ impl DrainSnapshot {
         }
     }
 
+    /// The volumes that keep an instance on its host: its own, or those that it shares, which it follows if they move.
+    fn binding_volumes<'a>(&'a self, placement: &'a Placement) -> Option<&'a ObjectId> {
+        let Some(owner) = self.volume_owners.get(&placement.instance) else {
+            return placement.volumes.as_ref();
+        };
+        let mut sets = self.volumes.iter().filter(|set| set.cluster == *owner && set.is_usable());
+        sets.find(|set| set.host == placement.host).map(|set| &set.id)
+    }
+
     fn node(&self, node: &Node) -> DrainedNode {
         let seen = self.world.nodes.get(&node.name);
         let here = self.placements.get(&node.name).map_or(&[][..], Vec::as_slice);
@@ -107,8 +123,7 @@ impl DrainSnapshot {
         let can_move = |placement: &Placement| {
             let requirements = self.requirements.get(&placement.instance);
             let mut hosts = self.world.nodes.iter().filter(|(_, seen)| seen.region == node.region);
-            placement.volumes.is_none()
-                && requirements.is_none_or(|all| !all.shares_volumes)
+            self.binding_volumes(placement).is_none()
                 && hosts.any(|(name, seen)| {
                     seen.takes_instances()
                         && takes(name)
@@ -122,7 +137,7 @@ impl DrainSnapshot {
         let staying = |placement: &Placement| RemainingInstance {
             instance: placement.instance.to_string(),
             cluster: placement.cluster.to_string(),
-            volumes: placement.volumes.as_ref().map(ToString::to_string),
+            volumes: self.binding_volumes(placement).map(ToString::to_string),
             elsewhere: self.elsewhere.contains(&placement.cluster.to_string()),
         };
         // Volumes without an instance stay too, as after a suspension or a scale-down.

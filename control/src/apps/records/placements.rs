@@ -6,6 +6,7 @@ use crate::state::store::{Change, StoreError};
 use atoll_model::build::BuildOrder;
 use atoll_model::{CallTarget, Kind, ServiceSpec};
 use atoll_wire::record::{self, placement::VolumesOrigin};
+use std::borrow::Cow;
 
 /// Stores a placement and publishes it to its host.
 pub(crate) fn place(
@@ -68,9 +69,18 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
             volume_set: placement.volumes.as_ref().map(ToString::to_string).unwrap_or_default(),
-            ..spec.into()
+            ..with_hostname(placement, spec).as_ref().into()
         }),
     }
+}
+
+/// A shared volume's only writer may keep its data by hostname, as an owner does. Hosts don't know the instance counts.
+fn with_hostname<'a>(placement: &Placement, spec: &'a ServiceSpec) -> Cow<'a, ServiceSpec> {
+    let mut result = Cow::Borrowed(spec);
+    if spec.network_identity && spec.sole_writes().next().is_some() {
+        result.to_mut().hostname.get_or_insert_with(|| placement.cluster.service.to_string());
+    }
+    result
 }
 
 /// Publishes a job to its host.

@@ -39,6 +39,12 @@ fn a_single_writer_never_runs_twice() {
     platform.deploy(&platform.manifest("album", &format!("{MANIFEST}env.VERSION = '2'")));
     let log = platform.atoll().run(&["exec", "album/store", "--", "sh", "-c", "cat $VOLUME_DATA/log"]);
     assert_eq!(log.expect_code(0).stdout, "cdg,stop,cdg,");
+    let drain = platform.operator().run(&["drain", "cdg1-host"]);
+    assert!(drain.stderr.contains("album/web stays with its volumes"), "{drain:?}");
+    let _ended = platform.operator().run(&["drain", "cdg1-host", "--off"]).expect_code(0);
+    let own = platform.manifest("album", &MANIFEST.replace(r#", from = "store""#, ""));
+    let refusal = platform.atoll().run_in(&own, &["deploy"]);
+    assert!(refusal.code != 0 && refusal.stderr.contains("`data` of `store`, and goes on"), "{refusal:?}");
     let renamed = platform.manifest("album", &MANIFEST.replace("service.web", "service.site"));
     let refusal = platform.atoll().run_in(&renamed, &["deploy"]);
     assert!(refusal.code != 0 && refusal.stderr.contains("before `web` has stopped"), "{refusal:?}");
@@ -79,6 +85,7 @@ fn it_follows_a_resize_a_move_and_a_restore() {
     platform.set("cdg1-host", "host", "hard_disk_limits", "true");
     platform.restart("cdg1-host", Signal::KILL);
     expect_log("cdg,");
+    assert_eq!(platform.atoll().run(&["exec", "album/web", "--", "uname", "-n"]).stdout, "web\n");
 
     platform
         .deploy(&platform.manifest("album", &MANIFEST.replace("\"data\" }", "\"data\", size = \"20MiB\" }")));
