@@ -24,7 +24,7 @@ pub(super) fn settle(drafts: &mut [Draft], deployed: Option<&DeployedApp>, notes
             }
         }
     }
-    refuse_unshared(drafts, notes);
+    refuse_unshared(drafts, deployed, notes);
     note_lifecycles(drafts, notes);
 }
 
@@ -83,10 +83,11 @@ fn owner_for(drafts: &[Draft], at: usize, deployed: Option<&DeployedApp>) -> Opt
 }
 
 /// Tells of data that containers share under Compose, and would not share here.
-fn refuse_unshared(drafts: &[Draft], notes: &mut Notes) {
+fn refuse_unshared(drafts: &[Draft], deployed: Option<&DeployedApp>, notes: &mut Notes) {
     let all = drafts.iter().flat_map(|draft| draft.service.volumes.iter().map(move |volume| (draft, volume)));
     let named = all.filter(|(_, volume)| !volume.source.is_empty());
     let named = Vec::from_iter(named.take(atoll_model::app::SERVICES_MAX * atoll_model::Volume::COUNT_MAX));
+    let mut refused = Vec::new();
     for (draft, Volume { source, owner, line, key, .. }) in &named {
         let overlaps = named.iter().any(|(user, other)| {
             user.key != draft.key
@@ -99,9 +100,21 @@ fn refuse_unshared(drafts: &[Draft], notes: &mut Notes) {
             .any(|mount| mount.source == *source);
         let is_twice = draft.service.volumes.iter().filter(|other| other.source == *source).count() > 1;
         if is_twice || (owner.is_none() && (overlaps || is_uploaded || has_replicas(draft))) {
-            let what = "these would share no files: use named volumes, and let one service without replicas mount every \
-                        volume of those that share any, each once";
-            notes.todo(*line, key, what);
+            refused.push((&draft.service.name, *line, key));
         }
+    }
+    let has_data = |name: &&String| deployed.is_some_and(|app| app.volume_owners.contains(*name));
+    let mut owners = Vec::from_iter(refused.iter().map(|(name, ..)| *name).filter(has_data));
+    owners.dedup();
+    let fix = match owners[..] {
+        [first, second, ..] => format!(
+            "`{first}` and `{second}` have their data in volumes of their own, and a service can mount those of only \
+             one: add a service for each"
+        ),
+        _ => "use named volumes, and let one service without replicas mount every volume of those that share any, each once"
+            .to_owned(),
+    };
+    for (_, line, key) in refused {
+        notes.todo(line, key, format!("these would share no files: {fix}"));
     }
 }

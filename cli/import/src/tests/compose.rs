@@ -333,6 +333,12 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
     }
     let (_, import) = deployed(&text.replace("'./data:/other'", "'own:/other'"), &[]);
     assert!(to_do(&import)[0].contains("share no files"));
+    let text = "services:
+  a: { image: a, volumes: ['a:/a'] }
+  b: { image: a, volumes: ['b:/b'] }
+  backup: { image: a, volumes: ['a:/a', 'b:/b'] }";
+    let app = DeployedApp { volume_owners: ["a", "b"].map(str::to_owned).into(), ..DeployedApp::default() };
+    assert!(to_do(&imported(text, &[], Some(&app)).1)[0].contains("`a` and `b` have their data"));
 }
 
 #[test]

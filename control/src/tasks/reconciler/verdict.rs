@@ -512,7 +512,10 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
                     "host {}, which had the data of an instance, was removed: `atoll status` says more",
                     set.host
                 ),
-                false => format!("host {} has the data of an instance, and takes no instances now", set.host),
+                false => format!(
+                    "host {} has the data of an instance, and takes no instances now: it is drained or unreachable",
+                    set.host
+                ),
             },
             service: Some(service.cluster.service.clone()),
             region: Some(set.region.clone()),
