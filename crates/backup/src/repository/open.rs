@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// Size of the files in which a repository keeps contents. Each is in memory while it is sent.
 const PACK_SIZE: &str = "16MiB";
+/// zstd's best level that searches with one table. Backups share their host's CPU with the apps.
+const COMPRESSION_LEVEL: i32 = 2;
 /// Maximum product of scrypt's N, r and p: four times that of our keys, and at most 512 MiB of memory.
 const SCRYPT_COST_MAX: u128 = 1 << 22;
 const KEYS_MAX: usize = 4;
@@ -139,7 +141,8 @@ impl Repository {
     }
 
     fn init(&self, key: MasterKey, read_error: FirstReadError) -> RusticResult<Restic<OpenStatus>> {
-        let mut config = ConfigOptions::default().set_datapack_growfactor(0_u32);
+        let mut config =
+            ConfigOptions::default().set_datapack_growfactor(0_u32).set_compression(COMPRESSION_LEVEL);
         config.set_datapack_size = PACK_SIZE.parse().ok();
         self.connect(read_error)?.init(&Credentials::Masterkey(key), &KeyOptions::default(), &config)
     }
