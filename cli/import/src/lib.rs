@@ -66,8 +66,8 @@ pub struct Options<'a> {
 pub struct DeployedApp {
     /// The names of its own secrets.
     pub secrets: BTreeSet<String>,
-    /// The service and the path of each volume.
-    pub volumes: BTreeSet<(String, String)>,
+    /// The name of each volume, by its service and its path.
+    pub volumes: BTreeMap<(String, String), String>,
     /// The services that have volumes of their own.
     pub volume_owners: BTreeSet<String>,
 }

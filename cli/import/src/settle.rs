@@ -52,7 +52,7 @@ pub(crate) fn settle(app: &mut App, name: &AppName, options: &Options<'_>, notes
         if !app.uses_service_names {
             settle_release_command(service, notes);
         }
-        host::settle(service, notes);
+        host::settle(service, options.deployed, notes);
         if service.container.is_some() {
             // The image says where its command starts.
             continue;

@@ -131,7 +131,7 @@ fn is_source_code(one: &Attachment, draft: &Draft, project: &Project<'_>) -> boo
 /// Whether the deployed service has a volume there. What is in the local folder today must not take it away.
 fn had_volume(path: &str, draft: &Draft, project: &Project<'_>) -> bool {
     let name = crate::names::name(draft.name_in_source(), usize::MAX).unwrap_or_default();
-    project.deployed.is_some_and(|app| app.volumes.contains(&(name, path.to_owned())))
+    project.deployed.is_some_and(|app| app.volumes.contains_key(&(name, path.to_owned())))
 }
 
 fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, notes: &mut Notes) {

@@ -1,8 +1,8 @@
 //! What an instance has of its host: limits and volumes.
 
 use crate::app::{ContainerSettings, Service, Volume};
-use crate::names;
 use crate::notes::Notes;
+use crate::{DeployedApp, names};
 use atoll_model::names::NAME_BYTES_MAX;
 use atoll_model::{Resources, Volume as Folder};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 const TAKEN: [&str; 2] = ["/tmp", "/run/secrets"];
 
 /// Fits limits and volumes to whether the service is a container.
-pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
+pub(super) fn settle(service: &mut Service, deployed: Option<&DeployedApp>, notes: &mut Notes) {
     if service.container.is_none() && std::mem::take(&mut service.settings) != ContainerSettings::default() {
         let what = "it runs without a container, so it has no mounts, user, working folder or stop signal of its own";
         notes.lost(service.line, &service.host, what);
@@ -26,15 +26,15 @@ pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
             service.limits = None;
         }
     }
-    let volumes = std::mem::take(&mut service.volumes);
+    let mut volumes = std::mem::take(&mut service.volumes);
     if let Some(volume) = volumes.get(Folder::COUNT_MAX) {
         let what = format!("a service has at most {} volumes: the others are left out", Folder::COUNT_MAX);
         notes.todo(volume.line, &volume.key, what);
     }
-    let mut names = BTreeSet::new();
+    volumes.truncate(Folder::COUNT_MAX);
+    name_volumes(&mut volumes, &service.name, deployed);
     let mut paths = BTreeSet::from(TAKEN.map(str::to_owned));
-    for mut volume in volumes.into_iter().take(Folder::COUNT_MAX) {
-        volume.name = name_of(&volume, &mut names);
+    for volume in volumes {
         let path = volume.path.trim_end_matches('/').to_owned();
         if service.container.is_none() {
             let variable = format!("VOLUME_{}", volume.name.to_uppercase().replace('-', "_"));
@@ -61,16 +61,32 @@ pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
     }
 }
 
-/// A name that no other volume of the service has.
-fn name_of(volume: &Volume, taken: &mut BTreeSet<String>) -> String {
+/// Gives each volume a name that no other one of the service has. The name identifies the data, so the order of the
+/// volumes must not decide which of them gets a number.
+fn name_volumes(volumes: &mut [Volume], service: &str, deployed: Option<&DeployedApp>) {
+    let deployed_name = |volume: &Volume| {
+        let name =
+            deployed?.volumes.get(&(service.to_owned(), volume.path.trim_end_matches('/').to_owned()))?;
+        candidates(volume).find(|candidate| candidate == name)
+    };
+    let mut order = Vec::from_iter(volumes.iter_mut().map(|volume| (deployed_name(volume), volume)));
+    order.sort_by_cached_key(|(kept, volume)| {
+        (kept.is_none(), volume.name == volume.path, volume.name.clone(), volume.path.clone())
+    });
+    let mut taken = BTreeSet::new();
+    for (kept, volume) in order {
+        let name = kept.into_iter().chain(candidates(volume)).find(|name| taken.insert(name.clone()));
+        volume.name = name.unwrap_or_default();
+    }
+}
+
+/// The names that a volume may get, the best first: as many as a service has volumes.
+fn candidates(volume: &Volume) -> impl Iterator<Item = String> + use<> {
     let chars_max = NAME_BYTES_MAX - 3;
     let from_path = || names::name(&volume.path, chars_max);
     let base = names::name(&volume.name, chars_max).or_else(from_path).unwrap_or_else(|| "data".to_owned());
-    let numbered = (2..).map(|number| format!("{base}-{number}"));
-    let name = std::iter::once(base.clone()).chain(numbered).find(|name| !taken.contains(name));
-    let name = name.unwrap_or(base);
-    taken.insert(name.clone());
-    name
+    (1..=Folder::COUNT_MAX)
+        .map(move |number| if number == 1 { base.clone() } else { format!("{base}-{number}") })
 }
 
 fn keep_valid(resources: &mut Resources) {

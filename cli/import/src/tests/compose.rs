@@ -279,8 +279,10 @@ fn a_volume_stays_when_the_local_folder_gets_files() {
         (service(&manifest, "a").volumes.len(), service(&manifest, "a").container.mounts.len())
     };
     let (new, files) = (DeployedApp::default(), [("config/a", "")]);
-    let old =
-        DeployedApp { volumes: [("a".to_owned(), "/config".to_owned())].into(), ..DeployedApp::default() };
+    let old = DeployedApp {
+        volumes: [(("a".to_owned(), "/config".to_owned()), "config".to_owned())].into(),
+        ..DeployedApp::default()
+    };
     assert_eq!([counts(&[], &new), counts(&files, &new), counts(&files, &old)], [(1, 0), (0, 1), (1, 0)]);
 }
 
@@ -339,6 +341,30 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
   backup: { image: a, volumes: ['a:/a', 'b:/b'] }";
     let app = DeployedApp { volume_owners: ["a", "b"].map(str::to_owned).into(), ..DeployedApp::default() };
     assert!(to_do(&imported(text, &[], Some(&app)).1)[0].contains("`a` and `b` have their data"));
+}
+
+#[test]
+fn volumes_with_alike_names_keep_their_data_in_any_order() {
+    let names = |mounts: &[&str], deployed: &[(&str, &str)]| {
+        let volumes =
+            deployed.iter().map(|(path, name)| (("a".to_owned(), (*path).to_owned()), (*name).to_owned()));
+        let app = DeployedApp { volumes: volumes.collect(), ..DeployedApp::default() };
+        let (manifest, _) =
+            imported(&format!("services: {{ a: {{ image: a, volumes: {mounts:?} }} }}"), &[], Some(&app));
+        let volumes = service(&manifest, "a").volumes.iter();
+        let mut names =
+            Vec::from_iter(volumes.map(|volume| format!("{}={}", volume.path_in_container(), volume.name)));
+        names.sort();
+        names.join(" ")
+    };
+    let (named, bind) = ("data:/db", "./storage:/data");
+    for mounts in [[named, bind], [bind, named]] {
+        assert_eq!(names(&mounts, &[]), "/data=data-2 /db=data");
+        assert_eq!(names(&mounts, &[("/db", "data")]), "/data=data-2 /db=data");
+        assert_eq!(names(&mounts, &[("/data", "data")]), "/data=data /db=data-2");
+    }
+    assert_eq!(names(&[named], &[("/data", "data"), ("/db", "data-2")]), "/db=data-2");
+    assert_eq!(names(&[named], &[("/db", "other")]), "/db=data");
 }
 
 #[test]

@@ -9,6 +9,8 @@ use crate::failure::{Failure, Outcome};
 use crate::{out, watch};
 use atoll_api_types::decode;
 use atoll_api_types::secrets::SecretView;
+use atoll_api_types::states::VolumeState;
+use atoll_api_types::volumes::VolumesView;
 use atoll_import::{DeployedApp, Import, SecretValues};
 use atoll_manifest::Manifest;
 use atoll_model::app::CompiledApp;
@@ -75,7 +77,13 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let mut found = Existing::default();
     let secrets = api.list_as::<SecretView>(&format!("/v1/apps/{app}/secrets")).await?;
     found.app.secrets = secrets.into_iter().map(|secret| secret.name).collect();
-    let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else { return Ok(found) };
+    let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else {
+        // The volumes of a deleted app wait for services with their owners' names.
+        let sets: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={app}")).await?;
+        let free = sets.into_iter().filter(|set| set.state == VolumeState::Free);
+        found.app.volume_owners = free.map(|set| set.service).collect();
+        return Ok(found);
+    };
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
         let spec = &revision["spec"];
@@ -83,9 +91,12 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
             .iter()
             .filter_map(|key| spec[key].as_array())
             .flatten()
-            .filter_map(|volume| volume["path"].as_str());
+            .filter_map(|volume| volume["path"].as_str().zip(volume["name"].as_str()));
         found.app.volume_owners.extend(spec["volumes"].get(0).map(|_| service.clone()));
-        found.app.volumes.extend(paths.clone().map(|path| (service.clone(), path.to_owned())));
+        found
+            .app
+            .volumes
+            .extend(paths.clone().map(|(path, name)| ((service.clone(), path.to_owned()), name.to_owned())));
         if found.region.is_none() || paths.count() > 0 {
             let mut regions = spec["regions"].as_object().into_iter().flatten();
             found.region = regions.find_map(|(name, _)| name.parse().ok());
