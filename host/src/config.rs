@@ -1,7 +1,7 @@
 //! The configuration of a host.
 
-use atoll_model::Resources;
 use atoll_model::external::EgressRule;
+use atoll_model::{Resources, ServiceSpec};
 use atoll_wire::sidecar::EgressGuard;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -251,6 +251,13 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The time between SIGTERM and SIGKILL for a service's program. Images are written for Docker's default.
+    pub(crate) fn stop_timeout_ms(&self, spec: &ServiceSpec) -> u64 {
+        const DOCKER_DEFAULT_MS: u64 = 10_000;
+        let least_ms = if spec.image.is_some() && spec.network_identity { DOCKER_DEFAULT_MS } else { 0 };
+        spec.stop_timeout_ms.unwrap_or(self.stop_grace_ms.max(least_ms))
+    }
+
     /// Where services may go, for their sidecars.
     pub(crate) fn egress_guard(&self, is_build: bool) -> EgressGuard {
         let of_builds = self.builds.egress_networks.iter().filter(|_| is_build);
@@ -304,6 +311,16 @@ mod tests {
         config.sidecar_advertise = Some("192.0.2.1".parse().unwrap());
         assert_eq!(config.advertised("[::]:7"), "192.0.2.1:7");
         assert_eq!(config.advertised(""), "", "it does not listen yet");
+    }
+
+    #[test]
+    fn an_image_with_a_network_identity_gets_docker_s_time_to_stop() {
+        let mut spec = ServiceSpec { image: Some(atoll_model::Image::default()), ..ServiceSpec::default() };
+        assert_eq!(Config::default().stop_timeout_ms(&spec), 5_000);
+        spec.network_identity = true;
+        assert_eq!(Config::default().stop_timeout_ms(&spec), 10_000);
+        spec.stop_timeout_ms = Some(1_000);
+        assert_eq!(Config::default().stop_timeout_ms(&spec), 1_000);
     }
 
     #[test]

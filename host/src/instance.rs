@@ -393,7 +393,7 @@ fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Polic
     Policy {
         drain_ms: saved.spec.drain_ms,
         drain_min_ms: config.drain_min_ms,
-        stop_grace_ms: saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms),
+        stop_grace_ms: config.stop_timeout_ms(&saved.spec),
         sidecar_grace_ms: config.stop_grace_ms,
         checks: checks.iter().map(timing_of).collect(),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,

@@ -54,7 +54,7 @@ impl Instance {
 
     fn stop_timeout_ms(&self) -> u64 {
         let config = &self.context.config;
-        let own_ms = self.saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms);
+        let own_ms = config.stop_timeout_ms(&self.saved.spec);
         if self.halted { own_ms.min(config.exit_grace_ms) } else { own_ms }
     }
 

@@ -214,7 +214,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     }
     "stop_timeout" {
         example: r#"stop_timeout = "2m""#,
-        default: "5 s; without a port, `drain` if you set that",
+        default: "5 s, or 10 s for an image with a network identity; without a port, `drain` if you set that",
         text: "Time between SIGTERM and SIGKILL, after the drain; at most an hour. Give a worker the time that its \
             longest job needs. `atoll logs` and `atoll status` report a kill. The operator can change the \
             default (`host.stop_grace_ms`)",
