@@ -192,7 +192,8 @@ fn changed_owner(cluster: &ClusterName, now: &ServiceSpec, next: &ServiceSpec) -
     let owner = next.volume_owner(cluster).service;
     (owner != *from && next.mounted_volumes().next().is_some()).then(|| Abandonment {
         description: format!(
-            "`{}` no longer gets the data of the volume `{name}` of `{from}`, and goes on with the volumes of `{owner}`",
+            "`{}` no longer gets the data of the volume `{name}` of `{from}`, and goes on with the volumes of `{owner}`; \
+             to keep the data, `{from}` must go on mounting it",
             cluster.service
         ),
         needs_confirmation: true,

@@ -196,8 +196,13 @@ impl Simulation {
     }
 
     pub(super) fn verdict_of(&self, from: Option<u64>, to: Option<u64>, started_ms: u64) -> Verdict {
+        let deploy = Self::deploy_record(from, to, started_ms);
+        judge(&deploy, &[&self.wanted()], &self.situation(&BTreeSet::new()))
+    }
+
+    pub(super) fn deploy_record(from: Option<u64>, to: Option<u64>, started_ms: u64) -> Deploy {
         let change = ServiceChange { from: from.map(revision), to: to.map(revision) };
-        let deploy = Deploy {
+        Deploy {
             source: None,
             id: ObjectId::from_parts(0, 0),
             org: cluster().org,
@@ -228,8 +233,7 @@ impl Simulation {
             history_before: None,
             promotes: None,
             rollback: None,
-        };
-        judge(&deploy, &[&self.wanted()], &self.situation(&BTreeSet::new()))
+        }
     }
 
     /// Steps until `done`; panics after `limit_ms` of virtual time.

@@ -40,8 +40,20 @@ pub(crate) fn judge(deploy: &Deploy, wanted: &[&DesiredService], situation: &Sit
     }
     let judged =
         || changed(deploy, wanted).filter(move |service| !deploy.leaves_alone(&service.cluster.service));
+    // A service that shares volumes can't start before their owner, whose own deadline bounds that wait.
+    let waits_for_owner = |service: &DesiredService, cause: &Cause| {
+        let is_starting_owner = |other: &DesiredService| {
+            other.target.as_ref().is_some_and(|target| target.has_volumes)
+                && !is_settled(other, deploy, situation)
+        };
+        cause.code == FailureCode::Unknown
+            && service.target.as_ref().is_some_and(|target| target.requirements.shares_volumes)
+            && judged().any(is_starting_owner)
+    };
     for service in judged() {
-        if let Some(cause) = failure(deploy, service, situation) {
+        if let Some(cause) =
+            failure(deploy, service, situation).filter(|cause| !waits_for_owner(service, cause))
+        {
             let is_fenced = |one: &DesiredService| {
                 one.placed.iter().any(|placed| situation.is_fenced(one, &placed.placement))
             };

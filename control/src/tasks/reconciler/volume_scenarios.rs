@@ -3,7 +3,7 @@
 
 use super::plan::{Action, DesiredService, ServerKind, load_of, plan};
 use super::simulation::{Behaviour, Simulation, regions};
-use super::verdict::Verdict;
+use super::verdict::{Verdict, judge};
 use crate::state::store::objects::Cause;
 use atoll_model::{ObjectId, ServiceSpec, Volume};
 use std::collections::BTreeSet;
@@ -109,6 +109,27 @@ fn files_that_never_arrive_stop_nothing() {
     let cause = deploy(&mut simulation, Behaviour::Pulls(u64::MAX), |s| assert_eq!(s.healthy("fra", 1), 1));
     assert_eq!(cause.unwrap().stopped, []);
     simulation.until(5_000, |s| s.placements == before);
+}
+
+#[test]
+fn a_service_that_shares_volumes_waits_as_long_as_their_owner_may_start() {
+    let mut simulation = Simulation::new(&[("fra1-a", "fra")]);
+    let start = simulation.now_ms;
+    simulation.behaviour.insert(1, Behaviour::Pulls(u64::MAX));
+    simulation.target = Some((1, regions(&[("fra", 1)])));
+    simulation.until(3_600_000, |s| s.verdict(Some(1), start) != Verdict::Underway);
+
+    let mut sharer = simulation.wanted();
+    let mut owner = DesiredService { cluster: "default/shop/db".parse().unwrap(), ..sharer.clone() };
+    sharer.target.as_mut().unwrap().requirements.shares_volumes = true;
+    let target = owner.target.as_mut().unwrap();
+    (target.has_volumes, target.grace_ms) = (true, u64::MAX);
+    let mut deploy = Simulation::deploy_record(None, Some(1), start);
+    let none = BTreeSet::new();
+    let situation = simulation.situation(&none);
+    assert!(matches!(judge(&deploy, &[&sharer, &owner], &situation), Verdict::Failed(_)));
+    deploy.services.insert(owner.cluster.service.clone(), deploy.services[&sharer.cluster.service].clone());
+    assert_eq!(judge(&deploy, &[&sharer, &owner], &situation), Verdict::Underway);
 }
 
 #[test]
