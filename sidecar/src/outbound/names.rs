@@ -74,7 +74,9 @@ impl fmt::Display for MeshName {
 impl CallTarget {
     /// Tells the next hops where a request goes.
     pub(crate) fn announce(&self, fields: &mut HeaderMap) {
-        set(fields, headers::CLUSTER, &self.name.cluster.to_string());
+        // Formatting it would take a hundredth of a call's instructions.
+        let ClusterName { org, app, service } = &self.name.cluster;
+        set(fields, headers::CLUSTER, &[org.as_str(), app.as_str(), service.as_str()].join("/"));
         self.name.announce(fields);
         if let Some(port) = &self.port {
             set(fields, headers::PORT, port.as_str());
