@@ -173,6 +173,9 @@ impl Inbound {
 
     pub(crate) fn set_draining(&self, is_draining: bool) {
         self.is_draining.set(is_draining);
+        if is_draining {
+            self.connections.drain();
+        }
     }
 
     /// Number of requests that the access check has refused since the start.
@@ -377,7 +380,10 @@ impl Inbound {
         let Source::Service(caller) = source else { return None };
         let request =
             access::is_request(payload, port).then(|| (head.method.clone(), head.uri.path().to_owned()));
-        Some(self.connections.register(caller.clone(), request))
+        // A flow never finishes by itself, and its next datagram opens another. Only the main port's may have a session.
+        let is_side_flow = payload == PayloadKind::Datagrams && port != InboundPort::Main;
+        let ends_at_drain = is_side_flow && self.serving.borrow().own_address.is_some();
+        Some(self.connections.register(caller.clone(), request, ends_at_drain))
     }
 
     /// Begins to count a connection's commands, if the instance is a database.

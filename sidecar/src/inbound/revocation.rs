@@ -1,4 +1,5 @@
-//! Resets the open connections of a caller that the policy no longer allows. A pool would keep its access for good.
+//! Resets open connections: those of a caller that the policy no longer allows, since a pool would keep its access for
+//! good, and UDP flows that would hold up a drain.
 
 use atoll_model::ClusterName;
 use atoll_proxy::{Body, BodyError, Side};
@@ -22,6 +23,7 @@ struct Connection {
     caller: ClusterName,
     /// The method and path of the request that was upgraded.
     request: Option<(Method, String)>,
+    ends_at_drain: bool,
     is_revoked: bool,
     reader: Waker,
 }
@@ -33,16 +35,31 @@ pub(super) struct Grant {
 }
 
 impl OpenConnections {
-    pub(super) fn register(&self, caller: ClusterName, request: Option<(Method, String)>) -> Grant {
-        let connection = Connection { caller, request, is_revoked: false, reader: Waker::noop().clone() };
+    pub(super) fn register(
+        &self,
+        caller: ClusterName,
+        request: Option<(Method, String)>,
+        ends_at_drain: bool,
+    ) -> Grant {
+        let connection =
+            Connection { caller, request, ends_at_drain, is_revoked: false, reader: Waker::noop().clone() };
         Grant { connections: self.clone(), key: self.0.borrow_mut().insert(connection) }
     }
 
     /// Revokes those that `policy` refuses, and returns their number.
     pub(super) fn enforce(&self, policy: &AuthorizationPolicy) -> u64 {
+        self.revoke(|connection| !connection.is_allowed_by(policy))
+    }
+
+    /// Revokes those for which a drain does not wait.
+    pub(super) fn drain(&self) {
+        self.revoke(|connection| connection.ends_at_drain);
+    }
+
+    fn revoke(&self, is_selected: impl Fn(&Connection) -> bool) -> u64 {
         let mut count = 0;
         for (_, connection) in self.0.borrow_mut().iter_mut() {
-            if !connection.is_revoked && !connection.is_allowed_by(policy) {
+            if !connection.is_revoked && is_selected(connection) {
                 connection.is_revoked = true;
                 connection.reader.wake_by_ref();
                 count += 1;
@@ -93,7 +110,8 @@ impl HttpBody for RevocableBody {
         let mut connections = grant.connections.0.borrow_mut();
         let connection = &mut connections[grant.key];
         if connection.is_revoked {
-            let error = BodyError::new(Side::Local, "the caller is no longer allowed", BodyError::CANCEL);
+            let error =
+                BodyError::new(Side::Local, "the sidecar has ended the connection", BodyError::CANCEL);
             return Poll::Ready(Some(Err(error)));
         }
         connection.reader.clone_from(context.waker());

@@ -150,3 +150,36 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
         assert_eq!(String::from_utf8_lossy(&asked.stdout), "whole\n", "{said}");
     }
 }
+
+#[test]
+fn a_flow_at_a_further_port_does_not_hold_up_a_handover() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let manifest = r#"manifest = 2
+app = "stats"
+regions.cdg.min = 1
+[service.db]
+run = ["python3", "-c", """import socket
+server = socket.socket(type=socket.SOCK_DGRAM); server.bind(('', 8125))
+while True: server.sendto(*server.recvfrom(99))"""]
+files = []
+port = false
+drain = "10m"
+volume = [{ name = "data" }]
+[service.web]
+run = ["python3", "-uc", """import socket, time
+client = socket.socket(type=socket.SOCK_DGRAM); client.settimeout(1)
+for _ in range(3000):
+    try: client.sendto(b'echo', ('db', 8125)); print(client.recv(99), time.sleep(0.2))
+    except OSError: time.sleep(0.2)"""]
+files = []
+port = false
+"#;
+    platform.deploy(&platform.manifest("stats", manifest));
+    let echoes =
+        || platform.atoll().run(&["logs", "stats/web", "--tail", "3000"]).stdout.matches("echo").count();
+    wait_until("the flow is open", Duration::from_secs(60), || echoes() > 0);
+    let _restarted = platform.atoll().run(&["restart", "stats/db"]).expect_code(0);
+    let before = echoes();
+    wait_until("the successor answers", Duration::from_secs(60), || echoes() > before);
+}
