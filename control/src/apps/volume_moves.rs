@@ -14,7 +14,7 @@ use crate::state::store::objects::{
     VolumeLocation, VolumeMove, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
-use atoll_model::InstanceId;
+use atoll_model::{InstanceId, ObjectId};
 
 /// What happens to a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,18 +140,21 @@ impl MoveStep<'_, '_> {
             (Recalling, MoveEvent::Recalled) => {
                 self.relocate(&from)?;
                 self.place_unless_running(&from)?;
-                self.keep_copy(&to, "what the program has written there").map(|()| Reverting)?
+                self.keep_copy(&to, "the new copy").map(|_| Reverting)?
             }
             (Recalling, MoveEvent::RecallRefused) => {
                 self.place_unless_running(&to)?;
-                self.now.failure += "; it has served there meanwhile, so the volumes stay there";
-                self.keep_copy(&from, "the copy from before the move").map(|()| Failed)?
+                self.now.failure += "; it has changed files there, so the volumes stay there";
+                let id = self.keep_copy(&from, "the copy from before the move")?;
+                self.now.failure +=
+                    &format!(": `atoll volumes use {id}` goes back to it, without those changes");
+                Failed
             }
             (Starting | Recalling, MoveEvent::TargetLost(why)) => {
                 // Clients may have written to the lost copy, so only a person can go back to the old one.
                 self.now.failure = why;
                 self.place_unless_running(&to)?;
-                self.keep_copy(&from, "the copy from before the move").map(|()| Failed)?
+                self.keep_copy(&from, "the copy from before the move").map(|_| Failed)?
             }
             (Reverting, MoveEvent::Reinstated) => Failed,
             (phase, _) => phase,
@@ -248,8 +251,8 @@ impl MoveStep<'_, '_> {
         Ok(())
     }
 
-    /// Keeps the copy there as volumes of their own.
-    fn keep_copy(&mut self, at: &VolumeLocation, what: &str) -> Result<(), StoreError> {
+    /// Keeps the copy there as volumes of their own, and returns their id.
+    fn keep_copy(&mut self, at: &VolumeLocation, what: &str) -> Result<ObjectId, StoreError> {
         let (id, place) = (object_id(self.now_ms), (&self.set.cluster, &at.region, &at.host));
         self.now.failure += &format!("; {what} is kept as volumes {id} on {}", at.host);
         self.set.stale_copies.push(StaleCopy { host: at.host.clone(), kept_as: Some(id.clone()) });
@@ -257,8 +260,9 @@ impl MoveStep<'_, '_> {
             replaced: true,
             restored_of: Some(self.set.origin().clone()),
             manifest_region: at.manifest_region.clone(),
-            ..VolumeSet::existing(id, place, self.set.names.clone(), self.now_ms)
-        })
+            ..VolumeSet::existing(id.clone(), place, self.set.names.clone(), self.now_ms)
+        })?;
+        Ok(id)
     }
 }
 
@@ -267,7 +271,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::testing::Platform;
-    use atoll_model::ObjectId;
 
     #[tokio::test]
     async fn a_copy_that_may_have_data_is_never_removed() {

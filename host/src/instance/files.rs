@@ -40,7 +40,7 @@ pub(super) struct ProgramInputs {
     pub(super) volumes: Option<VolumeLock>,
     /// Keeps another service's volumes in place for it.
     pub(super) lease: Option<VolumeLease>,
-    /// Whether the move of its volumes can still be undone, which would discard what clients write to them.
+    /// Whether its volumes have moved here, and no program has been healthy on them yet.
     pub(super) is_on_trial: bool,
     /// The time of the next look for shortages, and the last result.
     pub(super) resource_check: Option<tokio::time::Instant>,

@@ -178,14 +178,9 @@ impl Instance {
         self.tell_sidecar();
     }
 
-    /// Notes on the disk that a move can't be undone any more: once the program is healthy, or has accepted a call. The
-    /// sidecar passes calls to further ports at any time, since the members of a cluster need them to become healthy.
+    /// Notes on the disk that a move can't be undone any more, before the first request reaches the program.
     pub(super) async fn end_volume_trial(&mut self) {
-        let has_accepted_call = || {
-            let status = self.sidecar.status.borrow();
-            status.requests > status.failures
-        };
-        let serves = self.inputs.is_on_trial && (self.supervisor.checks_pass() || has_accepted_call());
+        let serves = self.inputs.is_on_trial && self.supervisor.checks_pass();
         let Some(set) = self.saved.volumes.clone().filter(|_| serves) else { return };
         let volumes = Arc::clone(&self.context.storage.volumes);
         match tokio::task::spawn_blocking(move || volumes.end_trial(&set)).await {

@@ -5,24 +5,36 @@
 
 use super::identity::{self, Identity};
 use super::{VolumeAccess, VolumeError, Volumes, create, disk, missing};
+use crate::folder_usage::{self, Coverage};
 use atoll_model::ObjectId;
 use atoll_process::files::write_atomic;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 /// The identity of a copy that is being received, and of one that is complete.
 const INCOMING: &str = ".incoming.json";
 const RECEIVED: &str = ".received.json";
 /// The identity of a copy that another host's may have replaced.
 const FENCED: &str = ".fenced.json";
-/// Exists until a program has served on a copy that was received.
+/// Exists until a program has been healthy on a copy that was received. Its time is that of the copy's completion.
 const TRIAL: &str = ".trial";
 
 /// The identity file of a copy that may not be used, if the folder has one.
 pub(super) fn inactive_identity(folder: &Path) -> Option<&'static str> {
     [INCOMING, RECEIVED, FENCED].into_iter().find(|name| folder.join(name).exists())
+}
+
+/// Whether anything in the volumes of a set's folder is newer than `time`, or can't be read.
+fn is_modified_after(folder: &Path, time: SystemTime) -> bool {
+    let mut is_modified = false;
+    let coverage = folder_usage::walk(folder, |entry, metadata| {
+        let is_data = metadata.is_dir() || entry.path().parent() != Some(folder);
+        is_modified |= is_data && !metadata.modified().is_ok_and(|modified| modified <= time);
+    });
+    is_modified || coverage != Coverage::Complete
 }
 
 impl Volumes {
@@ -80,7 +92,7 @@ impl Volumes {
         self.rename_identity(set, FENCED, identity::FILE)
     }
 
-    /// Whether [`Self::recall`] would give this copy up.
+    /// Whether this is a received copy on which no program has been healthy yet.
     pub(crate) fn is_on_trial(&self, set: &ObjectId) -> bool {
         self.folder_of(set).join(TRIAL).exists()
     }
@@ -94,14 +106,16 @@ impl Volumes {
         }
     }
 
-    /// Fences a received copy unless it has served. Returns whether it did. The caller has its lock.
+    /// Fences a received copy unless a program has served on it or changed it: one that never becomes healthy may still
+    /// acknowledge writes, as a queue's consumer or a cluster's member does. Returns whether it did. The caller has its lock.
     pub(crate) fn recall(&self, set: &ObjectId) -> Result<bool, VolumeError> {
         let (_alone, folder) = (self.alone(), self.folder_of(set));
         if inactive_identity(&folder).is_some() {
             return Ok(true);
         }
         self.identity_of(set)?;
-        match self.is_on_trial(set) {
+        let received = fs::metadata(folder.join(TRIAL)).and_then(|trial| trial.modified());
+        match received.is_ok_and(|time| !is_modified_after(&folder, time)) {
             true => self.rename_identity(set, identity::FILE, FENCED).map(|()| true),
             false => Ok(false),
         }
@@ -211,7 +225,11 @@ mod tests {
 
         target.begin_receiving(&identity).unwrap();
         source.fence(&set).and_then(|()| target.finish_receiving(&set)).unwrap();
-        target.activate(&set).and_then(|()| target.end_trial(&set)).unwrap();
+        target.activate(&set).unwrap();
+        let file = File::create(target.folder_of(&set).join("data/row")).unwrap();
+        file.set_modified(SystemTime::now() + std::time::Duration::from_secs(1)).unwrap();
+        assert!(!target.recall(&set).unwrap(), "the program may have acknowledged that write");
+        target.end_trial(&set).unwrap();
         assert!(!target.recall(&set).unwrap(), "clients may have written to it");
         source.discard(&set).unwrap();
         assert!(!source.folder_of(&set).exists() && usable() == [false, true]);

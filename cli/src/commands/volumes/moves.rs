@@ -138,7 +138,9 @@ pub(in crate::commands) fn conclude(all: &[VolumeMoveView]) -> Outcome {
     }
     let failed = all.iter().filter(|now| now.is_over() && now.state != MoveState::Done);
     let lines: Vec<String> = failed
-        .map(|now| format!("volumes {} of {} were not moved: {}", now.volumes, now.cluster, now.failure))
+        .map(|now| {
+            format!("the move of the volumes {} of {} failed: {}", now.volumes, now.cluster, now.failure)
+        })
         .collect();
     match lines.is_empty() {
         true => Ok(()),

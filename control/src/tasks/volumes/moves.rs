@@ -93,7 +93,13 @@ impl VolumeMoves {
         let task = MoveTask { moves: self, set, id };
         while let Some(now) = task.current().and_then(|set| set.latest_move) {
             let stepped = match now.phase {
-                MovePhase::Queued => task.copy(&now).await,
+                MovePhase::Queued => match failed_sibling(&task.app_volumes(), &now) {
+                    Some(other) => {
+                        let why = format!("it was not begun, since the move of {} failed", other.cluster);
+                        task.note(MoveEvent::Aborted(why)).await.map(drop)
+                    }
+                    None => task.copy(&now).await,
+                },
                 MovePhase::Copying | MovePhase::Switching => task
                     .note(MoveEvent::Aborted(
                         "control was restarted, or could not write to its store".to_owned(),
@@ -150,7 +156,8 @@ impl VolumeMoves {
     }
 }
 
-/// Whether a move can have its task. A host copies one set at a time, and a service loses one instance at a time.
+/// Whether a move can have its task. A host copies one set at a time, and an app loses one instance at a time: its
+/// services may be the members of a cluster.
 fn may_run(set: &VolumeSet, begun: &[&VolumeSet]) -> bool {
     let Some(own) = set.active_move() else { return false };
     let copies = |now: &&VolumeMove| now.phase.is_before_commit();
@@ -162,8 +169,17 @@ fn may_run(set: &VolumeSet, begun: &[&VolumeSet]) -> bool {
     own.phase != MovePhase::Queued
         || (copying.len() < COPYING_MAX
             && !copying.iter().any(shares_host)
-            && begun.iter().all(|other| other.cluster != set.cluster)
+            && begun.iter().all(|other| {
+                (&other.cluster.org, &other.cluster.app) != (&set.cluster.org, &set.cluster.app)
+            })
             && set.stale_copies.iter().all(|copy| copy.host != own.to.host))
+}
+
+/// Finds a set whose move has stopped its service and failed while `queued` waited. That service may still be down.
+fn failed_sibling<'a>(sets: &'a [VolumeSet], queued: &VolumeMove) -> Option<&'a VolumeSet> {
+    let has_failed =
+        |other: &VolumeMove| other.phase == MovePhase::Failed && other.stopped_ms >= Some(queued.asked_ms);
+    sets.iter().find(|set| set.latest_move.as_ref().is_some_and(has_failed))
 }
 
 /// One move.
@@ -179,6 +195,10 @@ impl MoveTask {
     fn current(&self) -> Option<VolumeSet> {
         let set = self.moves.store.get::<VolumeSet>(&VolumeSet::tail(&self.set.cluster, &self.set.id));
         set.filter(|set| set.latest_move.as_ref().is_some_and(|now| now.id == self.id))
+    }
+
+    fn app_volumes(&self) -> Vec<VolumeSet> {
+        self.moves.store.list(&format!("{}/{}/", self.set.cluster.org, self.set.cluster.app))
     }
 
     /// Stores what has happened, and returns the phase that follows.

@@ -1,4 +1,4 @@
-//! A move whose program listens on the new host, but never becomes healthy there, loses no acknowledged write.
+//! A move whose program never becomes healthy on the new host loses no acknowledged write, and stops no other service.
 
 use atoll_testkit::{Options, Platform, require, wait_until};
 use std::fs;
@@ -54,7 +54,7 @@ for number in range(10000):
 "#;
 
 #[test]
-fn a_move_is_undone_only_if_nobody_has_written() {
+fn a_move_is_undone_only_if_nothing_was_written() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let marks = platform.scratch("marks");
@@ -78,8 +78,30 @@ fn a_move_is_undone_only_if_nobody_has_written() {
         failure
     };
 
-    assert!(move_under_load("8000", "cdg1-host").contains("what the program has written there"));
+    assert!(move_under_load("8000", "cdg1-host").contains("the new copy is kept"));
     assert!(!read("sharer").contains("was"));
     assert!(move_under_load("8001", "was1-host").contains("so the volumes stay there"));
     assert!(read("acknowledged").contains("was"), "the members of a cluster need such calls");
+}
+
+#[test]
+fn a_drain_stops_no_further_service_of_an_app_after_a_failed_move() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let member = |name| {
+        format!(
+            "[service.{name}]\nrun = ['sh', '-c', 'test $ATOLL_REGION = cdg && exec sleep 3600']\nfiles = []\n\
+             port = false\ncheck = [{{ kind = 'exec', run = ['sh', '-c', 'test $ATOLL_REGION = cdg'] }}]\n\
+             volume = [{{ name = 'data' }}]\n"
+        )
+    };
+    let members = ["one", "two"].map(member).concat();
+    platform.deploy(
+        &platform.manifest("pair", &format!("manifest = 2\napp = 'pair'\nregions.cdg.min = 1\n{members}")),
+    );
+    let before = platform.instances("pair");
+    let drain = platform.operator().run(&["drain", "cdg1-host", "--move-volumes", "--to", "was1-host"]);
+    assert!(drain.expect_code(1).stderr.contains("it was not begun"));
+    let is_untouched = |one: &&serde_json::Value| before.iter().any(|old| old["id"] == one["id"]);
+    assert_eq!(platform.instances("pair").iter().filter(is_untouched).count(), 1);
 }
