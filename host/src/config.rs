@@ -255,7 +255,7 @@ impl Config {
     pub(crate) fn stop_timeout_ms(&self, spec: &ServiceSpec) -> u64 {
         const DOCKER_DEFAULT_MS: u64 = 10_000;
         let least_ms = if spec.image.is_some() && spec.network_identity { DOCKER_DEFAULT_MS } else { 0 };
-        spec.stop_timeout_ms.unwrap_or(self.stop_grace_ms.max(least_ms))
+        spec.stop_timeout_ms.unwrap_or_else(|| self.stop_grace_ms.max(least_ms))
     }
 
     /// Where services may go, for their sidecars.

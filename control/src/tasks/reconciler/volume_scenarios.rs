@@ -115,15 +115,16 @@ fn files_that_never_arrive_stop_nothing() {
 fn a_service_that_shares_volumes_waits_as_long_as_their_owner_may_start() {
     let mut simulation = Simulation::new(&[("fra1-a", "fra")]);
     let start = simulation.now_ms;
+    simulation.has_volumes = true;
     simulation.behaviour.insert(1, Behaviour::Pulls(u64::MAX));
     simulation.target = Some((1, regions(&[("fra", 1)])));
     simulation.until(3_600_000, |s| s.verdict(Some(1), start) != Verdict::Underway);
 
     let mut sharer = simulation.wanted();
     let mut owner = DesiredService { cluster: "default/shop/db".parse().unwrap(), ..sharer.clone() };
-    sharer.target.as_mut().unwrap().requirements.shares_volumes = true;
-    let target = owner.target.as_mut().unwrap();
-    (target.has_volumes, target.grace_ms) = (true, u64::MAX);
+    owner.target.as_mut().unwrap().grace_ms = u64::MAX;
+    let target = sharer.target.as_mut().unwrap();
+    (target.has_volumes, target.requirements.shares_volumes) = (false, true);
     let mut deploy = Simulation::deploy_record(None, Some(1), start);
     let none = BTreeSet::new();
     let situation = simulation.situation(&none);
