@@ -4,7 +4,10 @@
 use super::reader::{BackupReader, Chunk};
 use super::{BackupError, workers};
 use crate::storage::Range;
+use rustix::fs::{Advice, fadvise};
 use std::fs::File;
+use std::io;
+use std::num::NonZero;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +19,8 @@ const RANGE_BYTES_MAX: u32 = 4 << 20;
 const GAP_BYTES_MAX: u32 = 256 << 10;
 /// The number of chunks that are sorted by their packs together.
 const BATCH_MAX: usize = 65_536;
+/// Smaller chunks wait for the final sync, which merges their writes.
+const WRITEBACK_BYTES_MIN: usize = 256 << 10;
 
 struct ChunkWrite {
     chunk: Chunk,
@@ -73,13 +78,21 @@ impl<'a> ContentWriter<'a> {
         for copies in run.chunk_by(|one, next| one.chunk.id == next.chunk.id) {
             let content = self.reader.read(&copies[0].chunk)?;
             for ChunkWrite { path, position, .. } in copies {
-                let file = File::options().write(true).open(path);
-                file.and_then(|file| atoll_bundle::write_sparse_at(&file, &content, *position))
-                    .map_err(BackupError::of_write(path))?;
+                write_chunk(path, &content, *position).map_err(BackupError::of_write(path))?;
             }
         }
         Ok(())
     }
+}
+
+fn write_chunk(path: &Path, content: &[u8], position: u64) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    atoll_bundle::write_sparse_at(&file, content, position)?;
+    if content.len() >= WRITEBACK_BYTES_MIN {
+        // Linux starts the writeback of this range. Otherwise the disk is idle until gigabytes are dirty.
+        let _is_synced_later = fadvise(&file, position, NonZero::new(content.len() as u64), Advice::DontNeed);
+    }
+    Ok(())
 }
 
 fn share_request(one: &Chunk, next: &Chunk) -> bool {
