@@ -14,7 +14,7 @@ use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
 use self::backends::{Backends, PUBLIC_LOOPBACK, source_address};
 use self::outcomes::{Outcomes, PendingRequest, RequestState};
-use self::revocation::{Grant, OpenConnections};
+use self::revocation::{Grant, GrantScope, OpenConnections};
 use self::utilization::Utilization;
 use crate::state::{InboundConfig, InboundPort};
 use crate::telemetry::Telemetry;
@@ -155,6 +155,9 @@ impl Inbound {
         if way(&before) != way(&serving) {
             self.backends.borrow_mut().clear();
         }
+        if (before.address, &before.network) != (serving.address, &serving.network) {
+            self.end_flows();
+        }
         // Requests that were held go on with the new connections.
         self.rest.update(rest);
     }
@@ -176,6 +179,10 @@ impl Inbound {
         if is_draining {
             self.connections.drain();
         }
+    }
+
+    pub(crate) fn end_flows(&self) {
+        self.connections.end_flows();
     }
 
     /// Number of requests that the access check has refused since the start.
@@ -383,7 +390,7 @@ impl Inbound {
         // A flow never finishes by itself, and its next datagram opens another. Only the main port's may have a session.
         let is_side_flow = payload == PayloadKind::Datagrams && port != InboundPort::Main;
         let ends_at_drain = is_side_flow && self.serving.borrow().own_address.is_some();
-        Some(self.connections.register(caller.clone(), request, ends_at_drain))
+        Some(self.connections.register(GrantScope::Caller { caller: caller.clone(), request, ends_at_drain }))
     }
 
     /// Begins to count a connection's commands, if the instance is a database.
@@ -444,7 +451,7 @@ impl Inbound {
         let socket = connect_udp(network.as_ref(), from, address).await;
         let socket = socket.map_err(|_no_way| unsent(Reason::InstanceUnreachable))?;
         let answer = datagrams::exchange(request.into_body(), socket, limits.idle(), &self.metrics, held);
-        Ok(Response::new(answer))
+        Ok(Response::new(self.connections.register(GrantScope::Program).guard(answer)))
     }
 }
 

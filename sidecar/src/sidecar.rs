@@ -210,7 +210,7 @@ impl BoundSidecar {
         self.accept(Rc::clone(&connections));
         self.statuses.send_modify(|status| status.address = self.address.to_string());
         let mut ticks = tokio::time::interval(std::time::Duration::from_secs(1));
-        let mut phase = Phase::Serving;
+        let (mut phase, mut has_flows) = (Phase::Serving, true);
         loop {
             tokio::select! {
                 changed = self.states.changed() => {
@@ -229,6 +229,11 @@ impl BoundSidecar {
                     self.inbound.set_draining(true);
                     connections.borrow().trigger.start();
                     phase = Phase::Finishing;
+                }
+                // The host ends a sidecar after its program, and flows never finish by themselves.
+                () = drain.draining(), if phase == Phase::Finishing && has_flows => {
+                    self.inbound.end_flows();
+                    has_flows = false;
                 }
                 () = self.inbound.load.idle(), if phase == Phase::Finishing => {
                     phase = Phase::Drained;

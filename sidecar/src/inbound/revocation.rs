@@ -1,5 +1,5 @@
 //! Resets open connections: those of a caller that the policy no longer allows, since a pool would keep its access for
-//! good, and UDP flows that would hold up a drain.
+//! good, and UDP flows that would hold up a drain, or whose program is gone.
 
 use atoll_model::ClusterName;
 use atoll_proxy::{Body, BodyError, Side};
@@ -14,18 +14,29 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// The byte streams, UDP flows and upgraded connections of other services. Clones share them.
+/// Byte streams, UDP flows and upgraded connections. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OpenConnections(Rc<RefCell<Slab<Connection>>>);
 
 #[derive(Debug)]
 struct Connection {
-    caller: ClusterName,
-    /// The method and path of the request that was upgraded.
-    request: Option<(Method, String)>,
-    ends_at_drain: bool,
+    scope: GrantScope,
     is_revoked: bool,
     reader: Waker,
+}
+
+/// What a connection's grant depends on.
+#[derive(Debug)]
+pub(super) enum GrantScope {
+    /// The policy, which allows another service's call.
+    Caller {
+        caller: ClusterName,
+        /// The method and path of the request that was upgraded.
+        request: Option<(Method, String)>,
+        ends_at_drain: bool,
+    },
+    /// The program that runs now. Unlike a TCP connection, a flow does not notice its end.
+    Program,
 }
 
 /// A connection's entry, until it is dropped.
@@ -35,14 +46,8 @@ pub(super) struct Grant {
 }
 
 impl OpenConnections {
-    pub(super) fn register(
-        &self,
-        caller: ClusterName,
-        request: Option<(Method, String)>,
-        ends_at_drain: bool,
-    ) -> Grant {
-        let connection =
-            Connection { caller, request, ends_at_drain, is_revoked: false, reader: Waker::noop().clone() };
+    pub(super) fn register(&self, scope: GrantScope) -> Grant {
+        let connection = Connection { scope, is_revoked: false, reader: Waker::noop().clone() };
         Grant { connections: self.clone(), key: self.0.borrow_mut().insert(connection) }
     }
 
@@ -53,7 +58,12 @@ impl OpenConnections {
 
     /// Revokes those for which a drain does not wait.
     pub(super) fn drain(&self) {
-        self.revoke(|connection| connection.ends_at_drain);
+        self.revoke(|connection| matches!(connection.scope, GrantScope::Caller { ends_at_drain: true, .. }));
+    }
+
+    /// Revokes the flows to a program that has ended. The client's next datagram begins another one.
+    pub(super) fn end_flows(&self) {
+        self.revoke(|connection| matches!(connection.scope, GrantScope::Program));
     }
 
     fn revoke(&self, is_selected: impl Fn(&Connection) -> bool) -> u64 {
@@ -71,12 +81,13 @@ impl OpenConnections {
 
 impl Connection {
     fn is_allowed_by(&self, policy: &AuthorizationPolicy) -> bool {
-        let path = self.request.as_ref().and_then(|(_, path)| normalize(path).ok());
-        let operation = self.request.as_ref().map_or(Operation::Bytes, |(method, _)| Operation::Http {
+        let GrantScope::Caller { caller, request, .. } = &self.scope else { return true };
+        let path = request.as_ref().and_then(|(_, path)| normalize(path).ok());
+        let operation = request.as_ref().map_or(Operation::Bytes, |(method, _)| Operation::Http {
             method: method.as_str(),
             path: path.as_ref(),
         });
-        authorize(Some(policy), Caller::Service(&self.caller), operation).is_ok()
+        authorize(Some(policy), Caller::Service(caller), operation).is_ok()
     }
 }
 

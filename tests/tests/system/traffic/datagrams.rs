@@ -1,6 +1,6 @@
 //! Services that take datagrams at the edges: a real name server, syslog, and QUIC.
 
-use atoll_testkit::{Options, Platform, free_port, probe_words, require, wait_until};
+use atoll_testkit::{Options, Platform, free_port, probe_words, require, wait_for, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use std::collections::BTreeSet;
 use std::fs;
@@ -182,4 +182,29 @@ port = false
     let _restarted = platform.atoll().run(&["restart", "stats/db"]).expect_code(0);
     let before = echoes();
     wait_until("the successor answers", Duration::from_secs(60), || echoes() > before);
+}
+
+#[test]
+fn a_flow_reaches_a_program_that_has_restarted() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let manifest = format!(
+        r#"manifest = 2
+app = "echo"
+regions.cdg.min = 1
+udp = [{{ listen = {port}, to = "main" }}]
+[service.main]
+run = ["python3", "-c", """import os, socket, time
+server, start = socket.socket(type=socket.SOCK_DGRAM), str(time.time()).encode()
+server.bind(('', int(os.environ['PORT'])))
+while (datagram := server.recvfrom(99))[0] != b'crash': server.sendto(start, datagram[1])"""]
+files = []
+protocol = "udp"
+"#
+    );
+    platform.deploy(&platform.manifest("echo", &manifest));
+    let client = client((Ipv4Addr::LOCALHOST, port).into());
+    let first = wait_for("the program answers", SOON, || ask(&client, "start"));
+    client.send(b"crash").unwrap();
+    wait_until("its successor answers", SOON, || ask(&client, "start").is_some_and(|start| start != first));
 }
