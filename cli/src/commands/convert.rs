@@ -54,7 +54,7 @@ fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
         ),
         (
             !spec.volumes.is_empty(),
-            "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that",
+            "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that, which `atoll exec SERVICE -- hostname` prints",
         ),
         (
             spec.schedule.is_none() && (spec.fixed_port().is_some() || spec.protocol == Protocol::None),

@@ -80,6 +80,19 @@ async fn a_rollback_skips_what_was_rolled_back_also_in_the_history_of_an_older_v
 }
 
 #[tokio::test]
+async fn a_rollback_warns_if_it_takes_the_network_identity_away() {
+    let platform = started().await;
+    let warns = async || ask(&platform, json!({ "dry_run": true })).await.1.to_string().contains("127.0.0.1");
+    deploy(&platform, version("1", 0)).await;
+    for (text, expected) in [("2", true), ("3", false)] {
+        let mut app = version(text, 0);
+        app["services"]["web"]["network_identity"] = json!(true);
+        deploy(&platform, app).await;
+        assert_eq!(warns().await, expected, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn a_change_of_routes_is_taken_back_and_leaves_the_code_alone() {
     let platform = started().await;
     deploy(&platform, version("1", 0)).await;

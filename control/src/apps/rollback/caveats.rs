@@ -2,10 +2,10 @@
 
 use super::RollbackPlan;
 use crate::apps::rejection::DeployRejection;
-use crate::apps::rule_warnings;
+use crate::apps::{records, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Revision, Secret};
+use crate::state::store::objects::{App, Revision, Secret, Service};
 use atoll_model::{OrgName, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
@@ -27,6 +27,15 @@ pub(super) fn check(
         });
         if starts_instances && runs_in_folder(&revision.spec) {
             warnings.push(folder_warning(revision, &newer)?);
+        }
+        let current =
+            change.get::<Service>(&revision.cluster).and_then(|service| records::target_of(change, &service));
+        if !revision.spec.network_identity && current.is_some_and(|current| current.spec.network_identity) {
+            warnings.push(format!(
+                "revision {} of {name} has no network identity: its callers come from 127.0.0.1 again, which many \
+                 servers trust, and its hostname changes",
+                revision.number
+            ));
         }
         let has_migrated = |other: &Revision| {
             !other.reverted && !other.spec.release_command.is_empty() && !other.spec.runs_like(&revision.spec)
