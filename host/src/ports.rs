@@ -5,8 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-/// The port of a microVM's agent, on both sides. It is above the ephemeral ones.
-pub(crate) const AGENT_PORT: u16 = 61_022;
+pub(crate) const AGENT_PORT: u16 = atoll_model::ServiceSpec::VM_AGENT_PORT;
 
 /// The lowest port to use. Well-known services use those below.
 const LOWEST: u16 = 20_000;

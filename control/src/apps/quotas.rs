@@ -132,11 +132,13 @@ pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQ
 }
 
 /// Gives the organization's default `resources` to the services that have none, and `microvm` if it must use those.
-/// Returns a warning for each default.
+/// Returns a warning for each change.
 pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, spec) in specs.iter_mut().filter(|(_, spec)| most_programs(spec) > 0) {
-        spec.microvm |= quotas.require_microvms;
+        if quotas.require_microvms && !std::mem::replace(&mut spec.microvm, true) {
+            warnings.push(format!("`{name}` gets `microvm = true`, which the organization requires"));
+        }
         let has_disk = spec.image.is_none() || spec.container.is_writable();
         let applied = [
             ("memory", fill(&mut spec.resources.memory_bytes, quotas.default_memory_bytes)),

@@ -129,6 +129,11 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     images::check(name, spec, context.now_ms, faults);
     listeners::check(name, spec, faults);
     templates::check(name, spec, faults);
+    let mut ports = spec.ports.values().map(|named| named.port).chain(spec.fixed_port());
+    if spec.microvm && ports.any(|port| port == ServiceSpec::VM_AGENT_PORT) {
+        let port = ServiceSpec::VM_AGENT_PORT;
+        faults.add(at("port"), format!("in a microVM, port {port} belongs to Atoll's agent: choose another"));
+    }
     if spec.drain_ms > DRAIN_MS_MAX {
         faults.add(at("drain_ms"), "an instance may drain for an hour at most");
     }

@@ -20,6 +20,9 @@ pub struct NamedPort {
 }
 
 impl ServiceSpec {
+    /// The port of a microVM's agent, on both sides. It is above the ephemeral ones.
+    pub const VM_AGENT_PORT: u16 = 61_022;
+
     /// The protocol of a named port, or of the main one.
     ///
     /// # Errors

@@ -173,6 +173,7 @@ fn an_operator_requires_them_for_an_organization() {
 
     enable(&platform, "on");
     run(&WORKER.replace("manifest = 2", "manifest = 1"), &["deploy"], "atoll convert");
+    run(&WORKER.replace("port = false", "port = 61022"), &["deploy"], "Atoll's agent");
     let built = format!(
         "{WORKER}microvm = false\nresources.processes = 20\nbuild.command = \"cat /proc/cmdline >built\""
     );
