@@ -14,6 +14,7 @@ const ENDS: &[&str] = &[
     "PASSPHRASE",
     "SALT",
     "ERLANG_COOKIE",
+    "REDISCLI_AUTH",
 ];
 /// Ends of names whose values only look like it.
 const HARMLESS_ENDS: &[&str] = &["PUBLIC_KEY", "PUBLISHABLE_KEY", "SITE_KEY"];

@@ -10,8 +10,16 @@ use crate::secrets::{is_secret, is_secret_as_a_whole};
 use atoll_model::{AppName, VariableTemplate};
 
 /// What stands before a password in a connection string or a command.
-const BEFORE_PASSWORD: [&str; 7] =
-    ["password=", "pwd=", "--password ", "--pass ", "--requirepass ", "--requirepass=", "--masterauth "];
+const BEFORE_PASSWORD: [&str; 8] = [
+    "password=",
+    "pwd=",
+    "--password ",
+    "--pass ",
+    "--requirepass ",
+    "--requirepass=",
+    "--masterauth ",
+    "--auth ",
+];
 
 /// Replaces the secrets in variables and commands by markers.
 pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
