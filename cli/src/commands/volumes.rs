@@ -66,6 +66,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
                     volumes.app, volumes.service
                 )));
             }
+            note_replaced(&api, &volumes, &before).await;
             out::note(result);
             if global.output == Format::Json {
                 out::json(&used);
@@ -107,11 +108,7 @@ pub(super) fn queue_note(VolumesView { id, backup_queued, .. }: &VolumesView) ->
 
 /// Warns if volumes lack some of the service's, or replace others whose instance control can't stop.
 pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
-    // The volumes were replaced, whatever becomes of this.
-    let all = api
-        .list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(&new.app)))
-        .await
-        .unwrap_or_default();
+    let all = of_app(api, &new.app).await;
     for set in all.iter().filter(|set| set.id == new.id && !set.switch_warning.is_empty()) {
         out::note(&out::harmless(&format!(
             "warning: {}. The previous volumes keep it, and `atoll volumes use ID` returns to them",
@@ -127,6 +124,25 @@ pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
              write to the replaced volumes: have that host turned off"
         )));
     }
+}
+
+/// Warns that the writes to the volumes that were in use `before` are not in the `new` ones.
+async fn note_replaced(api: &Api, new: &VolumesView, before: &[VolumesView]) {
+    let was_used = |set: &&VolumesView| before.iter().any(|old| old.id == set.id && old.instance.is_some());
+    let is_replaced = |set: &&VolumesView| set.state == VolumeState::Replaced && set.service == new.service;
+    for VolumesView { id, host, service, .. } in
+        of_app(api, &new.app).await.iter().filter(is_replaced).filter(was_used)
+    {
+        out::note(&out::harmless(&format!(
+            "warning: `{service}` goes on without what it has written to the volumes {id}, which stay on {host}; \
+             `atoll volumes use {id}` returns to them"
+        )));
+    }
+}
+
+/// Lists an app's volumes after a switch. That has succeeded, so a failure only costs the warnings.
+async fn of_app(api: &Api, app: &str) -> Vec<VolumesView> {
+    api.list_as(&format!("/v1/volumes?app={}", encode(app))).await.unwrap_or_default()
 }
 
 async fn whole_id(api: &Api, begins: &str) -> Outcome<String> {

@@ -53,7 +53,8 @@ fn backups_bring_data_back_after_mistakes_and_losses() {
     assert_eq!(visit(&platform, &edge), "4");
     let earlier = platform.api("/v1/volumes?app=diary").as_array().unwrap().clone();
     let earlier = earlier.iter().find(|volumes| volumes["state"] == "replaced").unwrap()["id"].clone();
-    run(&["volumes", "use", earlier.as_str().unwrap()], 0);
+    let switch = run(&["volumes", "use", earlier.as_str().unwrap()], 0).stderr;
+    assert!(switch.contains("goes on without what it has written"), "{switch}");
     assert_eq!(visit(&platform, &edge), "4");
     let events = run(&["events", "diary", "-o", "json"], 0).stdout;
     assert!(
