@@ -299,7 +299,7 @@ impl Instance {
         let metrics = &self.context.reporting.metrics;
         let counter = match event {
             Event::Exited { .. } if !self.supervisor.is_draining() => &metrics.exits,
-            Event::StartFailed(_) => &metrics.start_failures,
+            Event::StartFailed(_) if !self.supervisor.is_draining() => &metrics.start_failures,
             Event::Started { .. } => &metrics.starts,
             Event::Checked { outcome: Err(_), .. } => &metrics.check_failures,
             Event::SidecarStarted { .. } => &metrics.sidecar_starts,

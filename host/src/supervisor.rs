@@ -406,6 +406,8 @@ impl Supervisor {
                 self.exits_in_row = 0;
                 return;
             }
+            // A drain cancels the start, which is no failure of the program.
+            Program::Starting if self.is_draining() => return,
             Program::Idle | Program::Starting | Program::Waiting { .. } => false,
         };
         if port_taken && self.port_retries < PORT_RETRIES_MAX {
