@@ -82,6 +82,16 @@ pub(crate) struct Volume {
     pub(crate) is_read_only: bool,
 }
 
+impl Volume {
+    /// The prefixes of a named volume's `source`, so that it differs from a folder with that name.
+    pub(crate) const SOURCE_KEY: &str = "volume:";
+    pub(crate) const SOURCE_NAME: &str = "name:";
+
+    pub(crate) fn is_folder(source: &str) -> bool {
+        !source.starts_with(Self::SOURCE_KEY) && !source.starts_with(Self::SOURCE_NAME)
+    }
+}
+
 /// What an instance may use of its host, and the line and key that say so.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Limits {

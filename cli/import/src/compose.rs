@@ -28,9 +28,10 @@ use crate::app::{App, Service};
 use crate::names::{ServiceNames, choose_app};
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
-use crate::{ImportError, Options, SourceFolder};
+use crate::{DeployedApp, ImportError, Options, SourceFolder};
+use atoll_model::AppName;
 use project::Project;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 /// A service whose texts still have the markers of [`secret_table`], and are not yet in the manifest's syntax.
 #[derive(Debug, Default)]
@@ -96,6 +97,7 @@ pub(crate) fn read(
     root.finish_except("x-", keys::TOP, notes);
 
     let mut drafts = read_services(&services, ServiceNames::new(&name), &mut project, notes)?;
+    note_name_collisions(&drafts, &name, project.deployed, notes);
     build::share(&mut drafts);
     secrets::hide(&mut drafts, &mut project.variables.secrets);
     addresses::settle(&mut drafts, notes);
@@ -145,6 +147,25 @@ fn read_services(
         crate::limit(drafts.iter().map(|draft| &draft.service))?;
     }
     Ok(drafts)
+}
+
+/// Refuses services with volumes whose names are the same in a manifest. Their order would decide which of them gets a
+/// number, and so whose data each has. Those that are deployed already only get a warning.
+fn note_name_collisions(drafts: &[Draft], app: &AppName, deployed: Option<&DeployedApp>, notes: &mut Notes) {
+    let mut first_by_name = HashMap::new();
+    for draft in drafts.iter().filter(|draft| !draft.service.volumes.is_empty()) {
+        let plain_name = ServiceNames::new(app).make(draft.name_in_source());
+        let Some(first) = first_by_name.insert(plain_name, draft.name_in_source()) else { continue };
+        let what = format!(
+            "its name and `{first}` are alike here, so they would get each other's data in another order"
+        );
+        if deployed.is_some_and(|app| app.volume_owners.contains(&draft.service.name)) {
+            let what = format!("{what}: rename it to `{}`, which keeps its data", draft.service.name);
+            notes.lost(draft.service.line, &draft.key, what);
+        } else {
+            notes.todo(draft.service.line, &draft.key, format!("{what}: rename one of them"));
+        }
+    }
 }
 
 /// Why Compose would not start a service with these profiles.

@@ -66,10 +66,19 @@ pub struct Options<'a> {
 pub struct DeployedApp {
     /// The names of its own secrets.
     pub secrets: BTreeSet<String>,
-    /// The name of each volume, by its service and its path.
-    pub volumes: BTreeMap<(String, String), String>,
+    /// Each volume, by its service and its path.
+    pub volumes: BTreeMap<(String, String), DeployedVolume>,
     /// The services that have volumes of their own.
     pub volume_owners: BTreeSet<String>,
+}
+
+/// A volume that has data on the platform.
+#[derive(Debug, Clone)]
+pub struct DeployedVolume {
+    /// Its name in the manifest.
+    pub name: String,
+    /// Its entry of [`Import::volume_sources`], if it was deployed with one.
+    pub source: Option<String>,
 }
 
 /// The values of the secrets that a manifest names, as far as the source has them.
@@ -116,6 +125,8 @@ pub struct Import {
     pub secrets: SecretValues,
     /// The services that others depend on, in the order in which to start them when they are new.
     pub start_first: Vec<String>,
+    /// The volume or folder that each volume stands for, by its service and its name.
+    pub volume_sources: BTreeMap<(String, String), String>,
 }
 
 /// Why a file can't be imported.
@@ -158,8 +169,13 @@ pub fn import(
     let notes = notes.into_sorted();
     let manifest = write::manifest(&app, &name, options, &notes);
     check(&manifest)?;
+    let volume_sources = app.services.iter().flat_map(|service| {
+        let volumes = service.volumes.iter().filter(|volume| !volume.source.is_empty());
+        volumes.map(|volume| ((service.name.clone(), volume.name.clone()), volume.source.clone()))
+    });
+    let volume_sources = volume_sources.collect();
     let App { secrets, start_first, .. } = app;
-    Ok(Import { manifest, app: name.to_string(), notes, other_files, secrets, start_first })
+    Ok(Import { manifest, app: name.to_string(), notes, other_files, secrets, start_first, volume_sources })
 }
 
 fn translate(

@@ -55,7 +55,7 @@ pub struct EventView {
     /// How often it was seen.
     pub count: u64,
     /// `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`,
-    /// `kill`, `health`, `failover`, `certificate`, `job`, `restore` or `control`.
+    /// `kill`, `health`, `failover`, `certificate`, `job`, `restore`, `move` or `control`.
     pub kind: String,
     /// `info`, `warning` or `error`.
     #[schema(value_type = String)]

@@ -15,6 +15,13 @@ pub struct VolumesView {
     pub host: String,
     /// The names of the volumes.
     pub volumes: Vec<String>,
+    /// Where their last instance had them; absent unless that was a container with `path`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub mounts: Vec<VolumeMountView>,
+    /// The region of the manifest for which they stand since a move to another one; otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_region: Option<String>,
     /// The instance that uses them; `null` if there is none.
     pub instance: Option<String>,
     /// `used`, `free`, `missing` if their host does not have the data or was removed, `outdated` if they are older than
@@ -57,6 +64,16 @@ pub struct VolumesView {
     pub restore_test: Option<RestoreTest>,
     /// `null` if they were never moved.
     pub latest_move: Option<VolumeMoveView>,
+}
+
+/// A volume in a container.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct VolumeMountView {
+    pub name: String,
+    pub path: String,
+    /// The volume or folder that it stands for in a Compose file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
 }
 
 /// The start of a database on a scratch copy of its newest backup.

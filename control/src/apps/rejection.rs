@@ -30,7 +30,7 @@ pub(crate) enum DeployRejection {
     #[error("{0}")]
     HasOtherData(String),
     /// A service would run without the data in its volumes, and nobody has confirmed that.
-    #[error("nothing was changed: {0}. To go on without the data, add `--leave-data` (`leave_data=true`)")]
+    #[error("nothing was changed: {0}. To accept that, add `--leave-data` (`leave_data=true`)")]
     LeavesData(String),
     #[error(
         "the previous code serves beside a release, and `{0}` decides who may reach it: keep that service until the \

@@ -40,7 +40,9 @@ pub(crate) fn start(
 ) -> Result<VolumeSet, StoreError> {
     let id = ObjectId::from_parts(context.now_ms, rand::random());
     let place = (&backups.cluster, &location.region, &location.host);
+    let original = change.get::<VolumeSet>(&VolumeSet::tail(&backups.cluster, &backups.set));
     let set = VolumeSet {
+        mounts: original.map(|original| original.mounts).unwrap_or_default(),
         sizes: super::quotas::volumes::restored_sizes(change, &backups),
         restoring: Some(RestoreInProgress { of: backups.set, source: None, backup, failure: String::new() }),
         manifest_region: location.manifest_region,

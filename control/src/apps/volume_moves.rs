@@ -10,10 +10,11 @@ use super::volumes::users;
 use super::{Context, object_id, records, suspension};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Backups, MovePhase, MovedInstance, Placement, PlacementState, Revision, Service, StaleCopy,
-    VolumeLocation, VolumeMove, VolumeSet,
+    Backups, Event, EventKind, EventLevel, MovePhase, MovedInstance, Placement, PlacementState, Revision,
+    Service, StaleCopy, VolumeLocation, VolumeMove, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
+use crate::state::timeline;
 use atoll_model::{InstanceId, ObjectId};
 
 /// What happens to a move.
@@ -79,6 +80,9 @@ pub(crate) fn advance(
     let mut step = MoveStep { change, now_ms: context.now_ms, set, now };
     step.apply(event)?;
     let changes_regions = crosses_regions && step.now.phase != before;
+    if step.now.phase.is_over() && !before.is_over() {
+        step.record_end()?;
+    }
     let set = VolumeSet { latest_move: Some(step.now), ..step.set };
     change.put(&set)?;
     if changes_regions && change.get::<Service>(&set.cluster).is_some() {
@@ -144,7 +148,7 @@ impl MoveStep<'_, '_> {
             }
             (Recalling, MoveEvent::RecallRefused) => {
                 self.place_unless_running(&to)?;
-                self.now.failure += "; it has changed files there, so the volumes stay there";
+                self.now.failure += "; it may have changed files there, so the volumes stay there";
                 let id = self.keep_copy(&from, "the copy from before the move")?;
                 self.now.failure +=
                     &format!(": `atoll volumes use {id}` goes back to it, without those changes");
@@ -160,6 +164,17 @@ impl MoveStep<'_, '_> {
             (phase, _) => phase,
         };
         Ok(())
+    }
+
+    fn record_end(&mut self) -> Result<(), StoreError> {
+        let VolumeMove { from, to, failure, .. } = &self.now;
+        let subject = format!("the move of the volumes {} from {} to {}", self.set.id, from.host, to.host);
+        let (level, message) = match self.now.phase {
+            MovePhase::Done => (EventLevel::Info, format!("{subject} is done")),
+            _ => (EventLevel::Error, format!("{subject} has failed: {failure}")),
+        };
+        let event = Event::of_service(&self.set.cluster, self.now_ms, EventKind::Move, level, &message);
+        timeline::append(self.change, &Event { region: Some(self.set.region.clone()), ..event })
     }
 
     fn fail(&mut self, why: String, next: MovePhase) -> MovePhase {
@@ -258,6 +273,7 @@ impl MoveStep<'_, '_> {
         self.set.stale_copies.push(StaleCopy { host: at.host.clone(), kept_as: Some(id.clone()) });
         self.change.put(&VolumeSet {
             replaced: true,
+            mounts: self.set.mounts.clone(),
             restored_of: Some(self.set.origin().clone()),
             manifest_region: at.manifest_region.clone(),
             ..VolumeSet::existing(id.clone(), place, self.set.names.clone(), self.now_ms)

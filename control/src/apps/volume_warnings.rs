@@ -9,7 +9,7 @@ use crate::state::store::objects::{
     Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume};
+use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -170,12 +170,23 @@ fn abandonments(
     for cluster in clusters.iter().filter(|cluster| only.is_none_or(|only| *only == cluster.service)) {
         let (order, next) = (VolumeOrder::read(change, cluster), app.services.get(&cluster.service));
         let surplus = next.map(|next| order.surplus_with(next)).unwrap_or_default();
-        all.extend(order.sets.iter().filter(|set| is_current(set, &order)).filter_map(|set| {
-            let description = abandonment(set, next)
-                .or_else(|| emptied_region(set, order.spec.as_ref()?, next?))
-                .or_else(|| surplus.contains(&set.id).then(|| scale_down(set)))?;
-            Some(Abandonment { description, needs_confirmation: !set.is_new })
-        }));
+        for set in order.sets.iter().filter(|set| is_current(set, &order)) {
+            let (now, is_surplus) = (order.spec.as_ref(), surplus.contains(&set.id));
+            let descriptions = match abandonment(set, next) {
+                Some(whole) => vec![whole],
+                None => Vec::from_iter(next.into_iter().flat_map(|next| {
+                    let instance = now.and_then(|now| emptied_region(set, now, next));
+                    let instance = instance.or_else(|| is_surplus.then(|| scale_down(set)));
+                    [dropped_volumes(set, next), exchanged_volumes(set, now, next), instance]
+                        .into_iter()
+                        .flatten()
+                })),
+            };
+            let needs_confirmation = !set.is_new;
+            all.extend(
+                descriptions.into_iter().map(|description| Abandonment { description, needs_confirmation }),
+            );
+        }
     }
     let services = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
     all.extend(services.filter_map(|(service, next)| {
@@ -208,7 +219,7 @@ fn scale_down(VolumeSet { id, cluster, region, host, .. }: &VolumeSet) -> String
     )
 }
 
-/// Describes the data that the service's next specification does not use; `None` if it uses all.
+/// Describes a set that the service's next specification does not use at all.
 fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
     let VolumeSet { id, region, host, .. } = set;
     let service = &set.cluster.service;
@@ -218,19 +229,56 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
              name gets it"
         ));
     };
-    if !set.is_in_region_of(next) {
-        return Some(format!(
+    (!set.is_in_region_of(next)).then(|| {
+        format!(
             "`{service}` leaves {region} without its data, which stays in the volumes {id} on {host}; in a region \
              where it has no volumes, it starts with empty ones. To take the data along, deploy it in {region}, and \
              run `atoll volumes move {id} --to REGION` before you change the region; if {host} is lost, run \
              `atoll backups restore BACKUP --to REGION`"
-        ));
-    }
-    let dropped = set.names.iter().find(|name| next.volumes.iter().all(|volume| volume.name != **name))?;
-    Some(format!(
-        "`{service}` no longer gets the data of its volume `{dropped}`, which stays in {id} on {host}; a volume with \
-         another name starts empty"
-    ))
+        )
+    })
+}
+
+/// Describes the volumes of a set that the next specification lacks.
+fn dropped_volumes(set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
+    let dropped = set.names.iter().filter(|name| next.volumes.iter().all(|volume| volume.name != **name));
+    let dropped = Vec::from_iter(dropped.map(|name| format!("`{name}`")));
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "`{}` no longer gets the data of its {} {}, which stays in {} on {}; a volume with another name starts \
+             empty",
+            set.cluster.service,
+            if dropped.len() == 1 { "volume" } else { "volumes" },
+            dropped.join(" and "),
+            set.id,
+            set.host
+        )
+    })
+}
+
+/// Describes the paths that get other data: another of the service's volumes, a new one while it keeps the old, or one
+/// that another source of its Compose file has left.
+fn exchanged_volumes(set: &VolumeSet, now: Option<&ServiceSpec>, next: &ServiceSpec) -> Option<String> {
+    let before: Vec<&Volume> =
+        now.map_or_else(|| set.present_mounts().collect(), |now| now.volumes.iter().collect());
+    let exchange = |new: &Volume| {
+        let old = before.iter().find(|old| old.path == new.path && old.name != new.name)?;
+        let is_kept = next.volumes.iter().any(|volume| volume.name == old.name);
+        (is_kept || set.sizes.contains_key(&new.name) || set.names.contains(&new.name))
+            .then(|| format!("where it had the data of `{}`", old.name))
+    };
+    let leftover = |new: &Volume| {
+        let is_added = before.iter().all(|old| old.name != new.name);
+        let old = set.mounts.iter().find(|old| is_added && old.name == new.name)?;
+        let source =
+            old.source.as_ref().filter(|source| new.source.as_ref().is_some_and(|new| new != *source))?;
+        Some(format!("with the data that `{source}` has left (a named volume with a new name starts empty)"))
+    };
+    let exchanges = Vec::from_iter(next.volumes.iter().filter_map(|new| {
+        let (path, what) = (new.path.as_ref()?, leftover(new).or_else(|| exchange(new))?);
+        Some(format!("the volume `{}` at {path}, {what}", new.name))
+    }));
+    (!exchanges.is_empty()).then(|| format!("`{}` gets {}", set.cluster.service, exchanges.join(", and ")))
 }
 
 /// Describes a region that moved volumes stand for now, and that the next specification lists beside theirs.

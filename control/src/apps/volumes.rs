@@ -2,6 +2,7 @@
 
 use super::volume_order::{self, VolumeOrder};
 use super::{effective_regions, records, volume_warnings};
+use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     Backup, Backups, Event, EventKind, EventLevel, LostVolumes, Node, Placement, PlacementState, Revision,
     Service, VolumeSet,
@@ -40,6 +41,7 @@ pub(crate) fn assign(
         }
     };
     set.sizes.extend(spec.volumes.iter().map(|volume| (volume.name.clone(), volume.size_bytes)));
+    set.note_mounts(&spec.volumes);
     change.put(&set)?;
     Ok(Some(set.id))
 }
@@ -104,15 +106,18 @@ pub(crate) fn give_up_all(change: &mut Change<'_>, prefix: &str) -> Result<(), S
 /// Notes that an instance no longer uses its volumes. Call it while that is still placed.
 pub(crate) fn released(
     change: &mut Change<'_>,
-    cluster: &ClusterName,
-    id: &ObjectId,
+    placement: &Placement,
     now_ms: u64,
 ) -> Result<(), StoreError> {
+    let Placement { cluster, revision, volumes: Some(id), .. } = placement else { return Ok(()) };
     volume_order::pin(change, cluster)?;
-    let Some(set) = change.get::<VolumeSet>(&VolumeSet::tail(cluster, id)) else { return Ok(()) };
+    let Some(mut set) = change.get::<VolumeSet>(&VolumeSet::tail(cluster, id)) else { return Ok(()) };
     if let Some(warning) = volume_warnings::of_surplus(&VolumeOrder::read(change, cluster), &set) {
         let event = Event::of_service(cluster, now_ms, EventKind::Scale, EventLevel::Warning, &warning);
         timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
+    }
+    if let Some(revision) = change.get::<Revision>(RevisionKey(cluster, revision)) {
+        set.note_mounts(&revision.spec.volumes);
     }
     change.put(&VolumeSet { used_ms: now_ms, ..set })
 }

@@ -176,7 +176,7 @@ pub(super) fn read_volumes(
                 .and_then(|bytes| Volume::size_fault(bytes).map_or(Ok(bytes), |what| Err(what.to_owned())));
             size.map_err(|what| problems.add(at, &table.path_of("size"), what)).ok()
         });
-        let volume = Volume { name, path, size_bytes };
+        let volume = Volume { path, size_bytes, ..Volume::named(name) };
         shared.extend(read_shared(table, &volume, problems));
         volumes.push(volume);
     }

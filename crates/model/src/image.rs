@@ -114,9 +114,19 @@ pub struct Volume {
     /// The most that it may hold. A program that writes more is killed, and does not start until there is room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
+    /// The volume or folder that it stands for in a Compose file, by which the next deploy of that file recognizes it.
+    /// Hosts don't get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
 }
 
 impl Volume {
+    /// A volume with nothing but a name.
+    #[must_use]
+    pub const fn named(name: VolumeName) -> Self {
+        Self { name, path: None, size_bytes: None, source: None }
+    }
+
     /// What is wrong with its size, if anything.
     #[must_use]
     pub fn size_fault(bytes: u64) -> Option<&'static str> {
@@ -166,7 +176,7 @@ mod tests {
 
     #[test]
     fn volumes_have_a_variable_and_a_clean_path() {
-        let volume = Volume { name: "pg-data".parse().expect("a name"), path: None, size_bytes: None };
+        let volume = Volume::named("pg-data".parse().expect("a name"));
         assert_eq!(
             (volume.variable().as_str(), volume.path_in_container().as_str()),
             ("VOLUME_PG_DATA", "/volumes/pg-data")

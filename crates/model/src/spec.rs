@@ -573,7 +573,7 @@ impl ServiceSpec {
             map.iter().map(|(key, value)| key.len() + value.len() + 16).sum()
         };
         let length = self.scaling.queue.iter().flat_map(|queue| &queue.length);
-        let paths = self.volumes.iter().filter_map(|volume| volume.path.as_ref());
+        let paths = self.volumes.iter().flat_map(|volume| volume.path.iter().chain(&volume.source));
         let commands = self.run.iter().chain(&self.release_command).chain(&self.backup.before);
         let commands = commands.chain(&self.scrub_command).chain(&self.backup.exclude);
         let words = commands.chain(length).chain(paths).chain(self.container.texts());

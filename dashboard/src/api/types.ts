@@ -1252,7 +1252,7 @@ export type EventView = {
   deploy?: string | null;
   /** The instance or the job. */
   instance?: string | null;
-  /** `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`, `kill`, `health`, `failover`, `certificate`, `job`, `restore` or `control`. */
+  /** `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`, `kill`, `health`, `failover`, `certificate`, `job`, `restore`, `move` or `control`. */
   kind: string;
   /** When it last happened. Repetitions within ten minutes are one event. */
   last_ms: number;
@@ -3481,6 +3481,16 @@ export type Volume = {
   path?: string | null;
   /** The most that it may hold. A program that writes more is killed, and does not start until there is room. */
   size_bytes?: number | null;
+  /** The volume or folder that it stands for in a Compose file, by which the next deploy of that file recognizes it. Hosts don't get it. */
+  source?: string | null;
+};
+
+/** A volume in a container. */
+export type VolumeMountView = {
+  name: string;
+  path: string;
+  /** The volume or folder that it stands for in a Compose file. */
+  source?: string | null;
 };
 
 /** The move of one instance's volumes to another host. */
@@ -3539,6 +3549,10 @@ export type VolumesView = {
   instance?: string | null;
   /** `null` if they were never moved. */
   latest_move?: VolumeMoveView | null;
+  /** The region of the manifest for which they stand since a move to another one; otherwise absent. */
+  manifest_region?: string | null;
+  /** Where their last instance had them; absent unless that was a container with `path`. */
+  mounts?: VolumeMountView[];
   org: string;
   region: string;
   /** `null` unless they are a database's, and that attempt has found the files whole. */

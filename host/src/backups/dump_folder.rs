@@ -46,9 +46,7 @@ impl DumpFolder {
             return Ok(None);
         };
         let environment = &mut instance.surroundings.environment;
-        let parent = environment
-            .get(&Volume { name, path: None, size_bytes: None }.variable())
-            .ok_or("its volume has no path")?;
+        let parent = environment.get(&Volume::named(name).variable()).ok_or("its volume has no path")?;
         environment.insert(VARIABLE.to_owned(), format!("{parent}/{DUMP_FOLDER}"));
         let folder = Self(volume.join(DUMP_FOLDER));
         folder.reset(volume).map_err(|cause| format!("${VARIABLE} can't be created: {cause}"))?;

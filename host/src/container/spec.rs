@@ -242,7 +242,7 @@ mod tests {
         let mount =
             Mount { source: "/data/KEY".into(), target: "/run/secrets/KEY".into(), is_writable: false };
         assert_eq!(mounts, [mount]);
-        let volume = Volume { name: "data".parse().unwrap(), path: None, size_bytes: None };
+        let volume = Volume::named("data".parse().unwrap());
         let mounts =
             volumes(&ServiceSpec { volumes: vec![volume], ..ServiceSpec::default() }, |_| "/x".into());
         assert_eq!((mounts[0].target.as_str(), mounts[0].is_writable), ("/volumes/data", true));

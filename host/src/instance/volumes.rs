@@ -174,7 +174,7 @@ impl Instance {
     /// Finds out whether its program runs on trial. If so, the sidecar holds requests, and no service shares the volumes.
     pub(super) fn begin_volume_trial(&mut self) {
         let volumes = &self.context.storage.volumes;
-        self.inputs.is_on_trial = self.saved.volumes.as_ref().is_some_and(|set| volumes.is_on_trial(set));
+        self.inputs.is_on_trial = self.saved.volumes.as_ref().is_some_and(|set| volumes.begin_trial(set));
         self.tell_sidecar();
     }
 

@@ -10,9 +10,9 @@ use atoll_model::ObjectId;
 use atoll_process::files::write_atomic;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
-use std::time::SystemTime;
 
 /// The identity of a copy that is being received, and of one that is complete.
 const INCOMING: &str = ".incoming.json";
@@ -21,18 +21,27 @@ const RECEIVED: &str = ".received.json";
 const FENCED: &str = ".fenced.json";
 /// Exists until a program has been healthy on a copy that was received. Its time is that of the copy's completion.
 const TRIAL: &str = ".trial";
+/// Has the time of the first start on such a copy. Until then, the host may change the owners of its files.
+const TRIAL_START: &str = ".trial-start";
 
 /// The identity file of a copy that may not be used, if the folder has one.
 pub(super) fn inactive_identity(folder: &Path) -> Option<&'static str> {
     [INCOMING, RECEIVED, FENCED].into_iter().find(|name| folder.join(name).exists())
 }
 
-/// Whether anything in the volumes of a set's folder is newer than `time`, or can't be read.
-fn is_modified_after(folder: &Path, time: SystemTime) -> bool {
+/// Whether anything in the volumes of a set on trial has changed since it was received, or can't be read.
+fn is_modified(folder: &Path) -> bool {
+    let Ok(received) = fs::metadata(folder.join(TRIAL)).and_then(|trial| trial.modified()) else {
+        return true;
+    };
+    // A program can set a file's modification time back, but not its change time.
+    let changed = |metadata: &fs::Metadata| (metadata.ctime(), metadata.ctime_nsec());
+    let start = fs::metadata(folder.join(TRIAL_START)).ok().map(|marker| changed(&marker));
     let mut is_modified = false;
     let coverage = folder_usage::walk(folder, |entry, metadata| {
         let is_data = metadata.is_dir() || entry.path().parent() != Some(folder);
-        is_modified |= is_data && !metadata.modified().is_ok_and(|modified| modified <= time);
+        let is_rewritten = metadata.is_file() && start.is_some_and(|start| changed(metadata) > start);
+        is_modified |= is_data && (is_rewritten || !metadata.modified().is_ok_and(|time| time <= received));
     });
     is_modified || coverage != Coverage::Complete
 }
@@ -92,18 +101,26 @@ impl Volumes {
         self.rename_identity(set, FENCED, identity::FILE)
     }
 
-    /// Whether this is a received copy on which no program has been healthy yet.
-    pub(crate) fn is_on_trial(&self, set: &ObjectId) -> bool {
-        self.folder_of(set).join(TRIAL).exists()
+    /// Notes that a program has started. Returns whether this is a received copy on which none has been healthy yet.
+    pub(crate) fn begin_trial(&self, set: &ObjectId) -> bool {
+        let folder = self.folder_of(set);
+        let is_on_trial = folder.join(TRIAL).exists();
+        if is_on_trial {
+            // On a full disk, the modification times must do.
+            let _exists_or_has_no_room = File::create_new(folder.join(TRIAL_START)).is_err();
+        }
+        is_on_trial
     }
 
     /// Notes that clients may write to a received copy from now on.
     pub(crate) fn end_trial(&self, set: &ObjectId) -> Result<(), VolumeError> {
         let folder = self.folder_of(set);
         match fs::remove_file(folder.join(TRIAL)) {
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| File::open(&folder)?.sync_all()).map_err(disk(&folder)),
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
+            removed => removed.and_then(|()| File::open(&folder)?.sync_all()).map_err(disk(&folder))?,
         }
+        let _was_none = fs::remove_file(folder.join(TRIAL_START)).is_err();
+        Ok(())
     }
 
     /// Fences a received copy unless a program has served on it or changed it: one that never becomes healthy may still
@@ -114,10 +131,9 @@ impl Volumes {
             return Ok(true);
         }
         self.identity_of(set)?;
-        let received = fs::metadata(folder.join(TRIAL)).and_then(|trial| trial.modified());
-        match received.is_ok_and(|time| !is_modified_after(&folder, time)) {
-            true => self.rename_identity(set, identity::FILE, FENCED).map(|()| true),
-            false => Ok(false),
+        match is_modified(&folder) {
+            true => Ok(false),
+            false => self.rename_identity(set, identity::FILE, FENCED).map(|()| true),
         }
     }
 
@@ -181,12 +197,13 @@ mod tests {
     use super::super::Claim;
     use super::*;
     use atoll_model::Volume;
+    use std::time::SystemTime;
 
     fn claim(set: u64, is_new: bool) -> Claim {
         Claim {
             set: ObjectId::from_parts(set, 1),
             cluster: "default/shop/db".parse().unwrap(),
-            volumes: vec![Volume { name: "data".parse().unwrap(), path: None, size_bytes: None }],
+            volumes: vec![Volume::named("data".parse().unwrap())],
             is_new,
             access: VolumeAccess::Owner,
         }

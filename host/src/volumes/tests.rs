@@ -4,7 +4,7 @@ use super::*;
 use std::fs;
 
 fn volume(name: &str) -> Volume {
-    Volume { name: name.parse().unwrap(), path: None, size_bytes: None }
+    Volume::named(name.parse().unwrap())
 }
 
 fn claim(number: u64, is_new: bool) -> Claim {

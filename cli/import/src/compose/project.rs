@@ -234,7 +234,7 @@ impl<'a> Project<'a> {
                     "volumes" => {
                         let Some(own) = keys::finish_volume(fields, notes) else { continue };
                         if self.deployed.is_some_and(|app| !app.volumes.is_empty()) {
-                            let what = "a deployed volume keeps its data under its key, whatever `name` says";
+                            let what = "a deployed volume keeps its data if only its `name` changes";
                             notes.lost(line, &format!("volumes.{name}.name"), what);
                         }
                         self.volume_names.insert(name, own);

@@ -217,13 +217,17 @@ fn add_volume(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<
     let Attachment { line, source, path, .. } = one;
     // The name identifies the data, so it must not depend on the deploying machine, or on the order of the entries.
     let name = if one.kind == Kind::Bind || source.is_empty() { path } else { source };
-    let own_name = project.volume_names.get(source).filter(|_| one.kind == Kind::Volume);
+    let source = match project.volume_names.get(source) {
+        _ if one.kind == Kind::Bind || source.is_empty() => source.clone(),
+        Some(own_name) => format!("{}{own_name}", Volume::SOURCE_NAME),
+        None => format!("{}{source}", Volume::SOURCE_KEY),
+    };
     draft.service.volumes.push(Volume {
         line: *line,
         key: key.to_owned(),
         name: name.clone(),
         path: path.clone(),
-        source: own_name.map_or_else(|| source.clone(), |name| format!("name:{name}")),
+        source,
         owner: None,
         is_read_only: one.is_read_only,
     });

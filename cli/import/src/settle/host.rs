@@ -2,7 +2,7 @@
 
 use crate::app::{ContainerSettings, Service, Volume};
 use crate::notes::Notes;
-use crate::{DeployedApp, names};
+use crate::{DeployedApp, DeployedVolume, names};
 use atoll_model::names::NAME_BYTES_MAX;
 use atoll_model::{Resources, Volume as Folder};
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ pub(super) fn settle(service: &mut Service, deployed: Option<&DeployedApp>, note
         notes.todo(volume.line, &volume.key, what);
     }
     volumes.truncate(Folder::COUNT_MAX);
-    name_volumes(&mut volumes, &service.name, deployed);
+    name_volumes(&mut volumes, &service.name, deployed, notes);
     let mut paths = BTreeSet::from(TAKEN.map(str::to_owned));
     for volume in volumes {
         let path = volume.path.trim_end_matches('/').to_owned();
@@ -61,31 +61,55 @@ pub(super) fn settle(service: &mut Service, deployed: Option<&DeployedApp>, note
     }
 }
 
-/// Gives each volume a name that no other one of the service has. The name identifies the data, so the order of the
-/// volumes must not decide which of them gets a number.
-fn name_volumes(volumes: &mut [Volume], service: &str, deployed: Option<&DeployedApp>) {
-    let deployed_name = |volume: &Volume| {
-        let name =
-            deployed?.volumes.get(&(service.to_owned(), volume.path.trim_end_matches('/').to_owned()))?;
-        candidates(volume).find(|candidate| candidate == name)
+/// Gives each volume a name that no other one of the service has. The name identifies the data, so a deployed volume
+/// keeps it: by its source, as under Compose, or else by its path. The order of the volumes decides nothing.
+fn name_volumes(volumes: &mut [Volume], service: &str, deployed: Option<&DeployedApp>, notes: &mut Notes) {
+    let all = deployed.iter().flat_map(|app| &app.volumes);
+    let deployed =
+        Vec::from_iter(all.filter(|((owner, _), _)| owner == service).map(|((_, path), old)| (path, old)));
+    let by_source = |volume: &Volume| {
+        let (_, old) = deployed.iter().find(|(_, old)| old.source.as_ref() == Some(&volume.source))?;
+        Some(old.name.clone())
     };
-    let mut order = Vec::from_iter(volumes.iter_mut().map(|volume| (deployed_name(volume), volume)));
-    order.sort_by_cached_key(|(kept, volume)| {
-        (kept.is_none(), volume.name == volume.path, volume.name.clone(), volume.path.clone())
+    let by_path = |volume: &Volume| {
+        let (_, old) = deployed.iter().find(|(path, _)| *path == volume.path.trim_end_matches('/'))?;
+        let is_other_folder =
+            volume.name == volume.path && old.source.as_deref().is_some_and(Volume::is_folder);
+        (is_other_folder || candidates(volume).any(|name| name == old.name)).then(|| old.name.clone())
+    };
+    let mut order =
+        Vec::from_iter(volumes.iter_mut().map(|volume| (by_source(volume), by_path(volume), volume)));
+    order.sort_by_cached_key(|(by_source, by_path, volume)| {
+        let is_unnamed = volume.name == volume.path;
+        (by_source.is_none(), by_path.is_none(), is_unnamed, volume.name.clone(), volume.path.clone())
     });
     let mut taken = BTreeSet::new();
-    for (kept, volume) in order {
-        let name = kept.into_iter().chain(candidates(volume)).find(|name| taken.insert(name.clone()));
-        volume.name = name.unwrap_or_default();
+    for (by_source, by_path, volume) in order {
+        // A new volume must not get the data of another source.
+        let may_be_same = |old: &DeployedVolume| old.source.is_none() && volume.name != volume.path;
+        let is_free = |name: &String| deployed.iter().all(|(_, old)| old.name != *name || may_be_same(old));
+        let mut names = by_source.into_iter().chain(by_path).chain(candidates(volume).filter(is_free));
+        volume.name = names.find(|name| taken.insert(name.clone())).unwrap_or_default();
+        let old = deployed.iter().find(|(_, old)| old.name == volume.name);
+        if let Some(source) =
+            old.and_then(|(_, old)| old.source.as_ref()).filter(|old| **old != volume.source)
+        {
+            let what = format!(
+                "{} keeps the data that it had from `{source}`, as if that was renamed; a named volume with a new name \
+                 starts empty",
+                volume.path
+            );
+            notes.lost(volume.line, &volume.key, what);
+        }
     }
 }
 
-/// The names that a volume may get, the best first: as many as a service has volumes.
+/// The names that a volume may get, the best first: enough for a service's volumes, and its deployed ones.
 fn candidates(volume: &Volume) -> impl Iterator<Item = String> + use<> {
     let chars_max = NAME_BYTES_MAX - 3;
     let from_path = || names::name(&volume.path, chars_max);
     let base = names::name(&volume.name, chars_max).or_else(from_path).unwrap_or_else(|| "data".to_owned());
-    (1..=Folder::COUNT_MAX)
+    (1..=2 * Folder::COUNT_MAX)
         .map(move |number| if number == 1 { base.clone() } else { format!("{base}-{number}") })
 }
 

@@ -280,7 +280,11 @@ fn a_volume_stays_when_the_local_folder_gets_files() {
     };
     let (new, files) = (DeployedApp::default(), [("config/a", "")]);
     let old = DeployedApp {
-        volumes: [(("a".to_owned(), "/config".to_owned()), "config".to_owned())].into(),
+        volumes: [(
+            ("a".to_owned(), "/config".to_owned()),
+            DeployedVolume { name: "config".to_owned(), source: None },
+        )]
+        .into(),
         ..DeployedApp::default()
     };
     assert_eq!([counts(&[], &new), counts(&files, &new), counts(&files, &old)], [(1, 0), (0, 1), (1, 0)]);
@@ -346,8 +350,9 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
 #[test]
 fn volumes_with_alike_names_keep_their_data_in_any_order() {
     let names = |mounts: &[&str], deployed: &[(&str, &str)]| {
-        let volumes =
-            deployed.iter().map(|(path, name)| (("a".to_owned(), (*path).to_owned()), (*name).to_owned()));
+        let volumes = deployed.iter().map(|(path, name)| {
+            (("a".to_owned(), (*path).to_owned()), DeployedVolume { name: (*name).to_owned(), source: None })
+        });
         let app = DeployedApp { volumes: volumes.collect(), ..DeployedApp::default() };
         let (manifest, _) =
             imported(&format!("services: {{ a: {{ image: a, volumes: {mounts:?} }} }}"), &[], Some(&app));
@@ -365,6 +370,64 @@ fn volumes_with_alike_names_keep_their_data_in_any_order() {
     }
     assert_eq!(names(&[named], &[("/data", "data"), ("/db", "data-2")]), "/db=data-2");
     assert_eq!(names(&[named], &[("/db", "other")]), "/db=data");
+    assert_eq!(names(&[bind], &[("/db", "data")]), "/data=data-2");
+}
+
+#[test]
+fn data_follows_its_source_and_else_its_path() {
+    let names = |deploys: &[&str]| {
+        let mut app = DeployedApp::default();
+        for mounts in deploys {
+            let text = format!("services: {{ a: {{ image: a, volumes: [{mounts}] }} }}");
+            let (manifest, import) = imported(&text, &[], Some(&app));
+            assert!(to_do(&import).is_empty(), "{:#?}", import.notes);
+            let volumes = service(&manifest, "a").volumes.iter().map(|volume| {
+                let name = volume.name.to_string();
+                let source = import.volume_sources.get(&("a".to_owned(), name.clone())).cloned();
+                (("a".to_owned(), volume.path_in_container()), DeployedVolume { name, source })
+            });
+            app.volumes = volumes.collect();
+            let is_renamed = import.notes.iter().any(|note| note.what.contains("as if that was renamed"));
+            assert_eq!(is_renamed, *mounts == "./other:/y", "{deploys:?}");
+        }
+        Vec::from_iter(app.volumes.iter().map(|((_, path), volume)| format!("{path}={}", volume.name)))
+            .join(" ")
+    };
+    for (deploys, expected) in [
+        (&["my_data:/a, My.Data:/c"][..], "/a=my-data-2 /c=my-data"),
+        (&["my_data:/a, My.Data:/c", "My.Data:/a, my_data:/c"], "/a=my-data /c=my-data-2"),
+        (&["my_data:/a", "My.Data:/c"], "/c=my-data-2"),
+        (&["./data:/x", "./data:/y, ./logs:/x"], "/x=x-2 /y=x"),
+        (&["./data:/x", "./data:/y", "./other:/y"], "/y=x"),
+        (&["data:/x", "./data:/x"], "/x=x"),
+        (&["data:/private", "./uploads:/data"], "/data=data-2"),
+        (&["data:/x, ./data:/y"], "/x=data /y=y"),
+    ] {
+        assert_eq!(names(deploys), expected, "{deploys:?}");
+    }
+}
+
+#[test]
+fn a_folder_and_a_volume_with_its_name_are_not_shared() {
+    let text = "services:
+  a: { image: a, volumes: ['data:/data'] }
+  b: { image: a, volumes: ['./data:/data'] }";
+    let (manifest, import) = deployed(text, &[]);
+    assert!(to_do(&import).is_empty() && manifest.services.values().all(|spec| spec.volumes.len() == 1));
+}
+
+#[test]
+fn services_with_alike_names_cannot_get_each_other_s_data() {
+    let text = "services:
+  my_db: { image: a, volumes: ['/data'] }
+  my-db: { image: a, volumes: ['/data'] }";
+    for (owners, is_refused) in [(&[][..], true), (&["my-db"], true), (&["my-db", "my-db-2"], false)] {
+        let volume_owners = owners.iter().map(|name| (*name).to_owned()).collect();
+        let (_, import) = imported(text, &[], Some(&DeployedApp { volume_owners, ..DeployedApp::default() }));
+        let note = import.notes.iter().find(|note| note.what.contains("each other's data"));
+        assert_eq!(note.map(|note| note.to_do), Some(is_refused), "{owners:?}");
+    }
+    assert!(to_do(&deployed(&text.replacen(", volumes: ['/data']", "", 1), &[]).1).is_empty());
 }
 
 #[test]

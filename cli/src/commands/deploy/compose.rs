@@ -10,8 +10,8 @@ use crate::{out, watch};
 use atoll_api_types::decode;
 use atoll_api_types::secrets::SecretView;
 use atoll_api_types::states::VolumeState;
-use atoll_api_types::volumes::VolumesView;
-use atoll_import::{DeployedApp, Import, SecretValues};
+use atoll_api_types::volumes::{VolumeMountView, VolumesView};
+use atoll_import::{DeployedApp, DeployedVolume, Import, SecretValues};
 use atoll_manifest::Manifest;
 use atoll_model::app::CompiledApp;
 use atoll_model::secret::GeneratedSecret;
@@ -40,6 +40,14 @@ struct Existing {
     region: Option<RegionName>,
 }
 
+impl Existing {
+    fn add_mounts(&mut self, service: &str, mounts: Vec<VolumeMountView>) {
+        for VolumeMountView { name, path, source } in mounts {
+            self.app.volumes.insert((service.to_owned(), path), DeployedVolume { name, source });
+        }
+    }
+}
+
 /// Reads a manifest, or makes one of a Compose file.
 pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Preparation)> {
     if !file.extension().is_some_and(|end| end == "yaml" || end == "yml") {
@@ -57,8 +65,14 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
     let import = source.for_deploy(&regions, &existing.app)?;
     report(&source, &import, regions.first())?;
     let name = format!("{} (as imported)", source.name);
-    let manifest =
+    let mut manifest =
         atoll_manifest::parse(&import.manifest, &name, &source.here()).map_err(|errors| invalid(&errors))?;
+    for (service, spec) in &mut manifest.services {
+        for volume in &mut spec.volumes {
+            volume.source =
+                import.volume_sources.get(&(service.to_string(), volume.name.to_string())).cloned();
+        }
+    }
     let new = import.start_first.iter().filter(|service| !existing.services.contains(*service));
     let start_first = new.filter_map(|service| service.parse().ok()).collect();
     Ok((manifest, Preparation { secrets: import.secrets, stored: existing.app.secrets, start_first }))
@@ -80,27 +94,26 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else {
         // The volumes of a deleted app wait for services with their owners' names.
         let sets: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={app}")).await?;
-        let free = sets.into_iter().filter(|set| set.state == VolumeState::Free);
-        found.app.volume_owners = free.map(|set| set.service).collect();
+        for set in sets.into_iter().filter(|set| set.state == VolumeState::Free) {
+            found.add_mounts(&set.service, set.mounts);
+            found.app.volume_owners.insert(set.service);
+            found.region = found.region.or_else(|| set.manifest_region.unwrap_or(set.region).parse().ok());
+        }
         return Ok(found);
     };
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
         let spec = &revision["spec"];
-        let paths = ["volumes", "shared_volumes"]
-            .iter()
-            .filter_map(|key| spec[key].as_array())
-            .flatten()
-            .filter_map(|volume| volume["path"].as_str().zip(volume["name"].as_str()));
+        let volumes = ["volumes", "shared_volumes"].iter().filter_map(|key| spec[key].as_array()).flatten();
+        // A volume without a path is not one of a container.
+        let mounts = volumes.filter(|volume| volume["path"].is_string()).map(decode);
+        let mounts: Vec<VolumeMountView> = mounts.collect::<Result<_, _>>()?;
         found.app.volume_owners.extend(spec["volumes"].get(0).map(|_| service.clone()));
-        found
-            .app
-            .volumes
-            .extend(paths.clone().map(|(path, name)| ((service.clone(), path.to_owned()), name.to_owned())));
-        if found.region.is_none() || paths.count() > 0 {
+        if found.region.is_none() || !mounts.is_empty() {
             let mut regions = spec["regions"].as_object().into_iter().flatten();
             found.region = regions.find_map(|(name, _)| name.parse().ok());
         }
+        found.add_mounts(service, mounts);
         found.services.insert(service.clone());
     }
     Ok(found)

@@ -17,8 +17,8 @@ use crate::state::store::{Change, StoreError};
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::{backup_spec, latest_stored};
 use atoll_api_types::states::VolumeState;
-use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
-use atoll_model::{ClusterName, OrgName, Role};
+use atoll_api_types::volumes::{VolumeMountView, VolumeMoveView, VolumesView};
+use atoll_model::{ClusterName, OrgName, Role, Volume};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -65,6 +65,8 @@ pub(in crate::api) fn view(
         region: set.region.to_string(),
         host: set.host.to_string(),
         volumes: set.names.iter().map(ToString::to_string).collect(),
+        mounts: set.present_mounts().cloned().filter_map(mount_view).collect(),
+        manifest_region: set.manifest_region.as_ref().map(ToString::to_string),
         state: match &instance {
             _ if set.removing => VolumeState::Removing,
             _ if set.restoring.is_some() => VolumeState::Restoring,
@@ -90,6 +92,10 @@ pub(in crate::api) fn view(
         restore_test: verification.restore_test,
         backup_failure: restoring.or_else(|| backups.map(|backups| backups.failure)).unwrap_or_default(),
     }
+}
+
+fn mount_view(Volume { name, path, source, .. }: Volume) -> Option<VolumeMountView> {
+    Some(VolumeMountView { name: name.to_string(), path: path?, source })
 }
 
 /// The latest move of some volumes.

@@ -172,7 +172,7 @@ mod tests {
             Image { reference: "a b".to_owned(), user: "ci".to_owned(), port: Some(0), ..named.clone() };
         let fields = ["services.web.image.reference", "services.web.image", "services.web.image.port"];
         assert_eq!(found(&image(wrong)), fields);
-        let volume = Volume { name: "data".parse().unwrap(), path: Some("x".to_owned()), size_bytes: None };
+        let volume = Volume { path: Some("x".to_owned()), ..Volume::named("data".parse().unwrap()) };
         let spec = ServiceSpec {
             resources: Resources { memory_bytes: Some(1), ..Resources::default() },
             volumes: vec![Volume { path: None, ..volume.clone() }, volume],

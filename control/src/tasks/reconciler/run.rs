@@ -641,9 +641,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
         }
         Action::Remove { placement, why } => {
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "removing an instance");
-            if let Some(id) = &placement.volumes {
-                apps::volumes::released(change, &placement.cluster, id, context.now_ms)?;
-            }
+            apps::volumes::released(change, &placement, context.now_ms)?;
             records::displace(change, &placement);
             crate::state::timeline::retire(change, &placement, context.now_ms)?;
             purges::after_removal(change, &placement, context.now_ms)?;

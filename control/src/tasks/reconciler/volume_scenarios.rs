@@ -76,7 +76,7 @@ fn services_that_run_the_same_server_take_turns() {
             run: vec!["server".to_owned()],
             port: Some(port),
             network_identity: true,
-            volumes: vec![Volume { name: "data".parse().unwrap(), path: None, size_bytes: None }],
+            volumes: vec![Volume::named("data".parse().unwrap())],
             ..ServiceSpec::default()
         };
         let mut service = DesiredService { cluster: name.parse().unwrap(), ..simulation.wanted() };

@@ -29,7 +29,7 @@ impl SharedVolume {
     /// The volume as this service sees it.
     #[must_use]
     pub fn volume(&self) -> Volume {
-        Volume { name: self.name.clone(), path: self.path.clone(), size_bytes: None }
+        Volume { path: self.path.clone(), ..Volume::named(self.name.clone()) }
     }
 }
 

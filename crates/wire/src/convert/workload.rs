@@ -91,9 +91,9 @@ impl From<&Volume> for record::Volume {
 pub(super) fn volume(volume: record::Volume) -> Result<Volume, SpecError> {
     let name = volume.name.parse().map_err(|_| SpecError::Volume(volume.name))?;
     Ok(Volume {
-        name,
         path: Some(volume.path).filter(|path| !path.is_empty()),
         size_bytes: Some(volume.size_bytes).filter(|bytes| *bytes > 0),
+        ..Volume::named(name)
     })
 }
 
@@ -141,6 +141,7 @@ mod tests {
                 name: "data".parse().unwrap(),
                 path: Some("/data".to_owned()),
                 size_bytes: Some(1 << 30),
+                source: None,
             }],
             scaling: scaling(vec!["./length".to_owned()]),
             stop_timeout_ms: Some(0),

@@ -7,10 +7,7 @@ use record::instance::Volumes;
 use std::sync::atomic::Ordering;
 
 fn with_volume(spec: ServiceSpec) -> ServiceSpec {
-    ServiceSpec {
-        volumes: vec![Volume { name: "data".parse().unwrap(), path: None, size_bytes: None }],
-        ..spec
-    }
+    ServiceSpec { volumes: vec![Volume::named("data".parse().unwrap())], ..spec }
 }
 
 #[tokio::test]

@@ -107,6 +107,54 @@ fn a_compose_file_is_deployed_as_it_is() {
     let _deleted = platform.atoll().run(&["delete", "stack"]).expect_code(0);
 }
 
+const ALIKE_VOLUMES: &str = "name: notes
+services:
+  db: { build: ., command: /main, volumes: [./storage:/data] }
+";
+
+#[test]
+fn volumes_with_alike_names_keep_their_data_after_a_delete() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(engine) = Engine::start() else { return };
+    let platform = Platform::start(engine.options(&["cdg"]));
+    let folder = platform.scratch("notes");
+    write_image(&folder, &[("main", "#!/bin/sh\ntrap exit TERM\nbusybox sleep 600 & wait\n")]);
+    let run = |words: &[&str], code| {
+        let mut command = platform.atoll().command();
+        engine.lend(&mut command);
+        CliOutput::from(command.current_dir(&folder).args(words).output().unwrap()).expect_code(code)
+    };
+    let deploy = |text: &str| {
+        fs::write(folder.join("compose.yaml"), text).unwrap();
+        run(&["deploy", "-f", "compose.yaml"], 0)
+    };
+    let both = ALIKE_VOLUMES.replace("[./", "[data:/db, ./");
+    let _first = deploy(ALIKE_VOLUMES);
+    let _written = run(&["exec", "notes/db", "--", "sh", "-c", "echo first > /data/note"], 0);
+    let _second = deploy(&both);
+
+    // An import knows nothing of the app, and gives the plain name to the named volume.
+    let _imported = run(&["import", "compose.yaml"], 0);
+    let refusal = "the volume `data-2` at /data, where it had the data of `data`";
+    assert!(run(&["deploy"], 1).stderr.contains(refusal));
+    let _deleted = run(&["delete", "notes", "--yes"], 0);
+    assert!(run(&["deploy"], 1).stderr.contains(refusal));
+    let _third = deploy(&both.replace(":/data", ":/moved"));
+    assert_eq!(run(&["exec", "notes/db", "--", "busybox", "cat", "/moved/note"], 0).stdout, "first\n");
+
+    fs::write(folder.join("compose.yaml"), ALIKE_VOLUMES.replace("./storage:", "other:")).unwrap();
+    let refusal = run(&["deploy", "-f", "compose.yaml"], 1).stderr;
+    assert!(refusal.contains("its volumes `data-2` and `data`"), "{refusal}");
+    let _left = run(&["deploy", "-f", "compose.yaml", "--leave-data"], 0);
+    fs::write(
+        folder.join("compose.yaml"),
+        ALIKE_VOLUMES.replace("./storage:/data", "other:/data, data:/new"),
+    )
+    .unwrap();
+    let refusal = run(&["deploy", "-f", "compose.yaml"], 1).stderr;
+    assert!(refusal.contains("at /new, with the data that `storage` has left"), "{refusal}");
+}
+
 const DATABASES: &str = r#"name: stores
 services:
   web:

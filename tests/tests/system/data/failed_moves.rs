@@ -31,7 +31,8 @@ files = ["client.py"]
 port = false
 env.MARKS = "@MARKS"
 "#;
-/// Stores a request's path before it answers, at its main port and at another. In `was`, it soon ends.
+/// Stores a request's path before it answers, at its main port and at another, and sets the file's time back. In
+/// `was`, it soon ends.
 const DB: &str = r#"import os, select, signal, socket
 if os.environ["ATOLL_REGION"] == "was": signal.alarm(4)
 servers = [socket.create_server(("", port)) for port in (8000, 8001)]
@@ -39,6 +40,7 @@ while True:
     with select.select(servers, [], [])[0][0].accept()[0] as stream:
         if request := stream.recv(9999).decode():
             with open(os.environ["VOLUME_DATA"] + "/log", "a") as log: print(request.split()[1][1:], file=log)
+            os.utime(log.name, (0, 0))
             stream.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\n" + os.environ["ATOLL_REGION"].encode())
 "#;
 const CLIENT: &str = r#"import http.client, os, time

@@ -194,6 +194,12 @@ fn after_any_fault_the_old_copy_serves() {
     }
     let _moved = ledger.run(&["volumes", "move", &id, "--to", "was"]).expect_code(0);
     assert_eq!(ledger.write(), "was");
+    let events = ledger.run(&["events", "ledger"]).expect_code(0).stdout;
+    assert!(
+        events.contains("to was1-host has failed") && events.contains("to was1-host is done"),
+        "{events}"
+    );
+    assert!(!events.contains("crash"), "{events}");
 }
 
 #[test]

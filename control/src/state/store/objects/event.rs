@@ -30,6 +30,8 @@ pub(crate) enum EventKind {
     Job,
     /// A backup of volumes was restored, or not; or a service was switched to other volumes.
     Restore,
+    /// A move of volumes has ended.
+    Move,
     /// A control node has begun to lead.
     Control,
 }

@@ -1,7 +1,7 @@
 //! The folders of instances that stay on their hosts.
 
 use super::volume_move::{StaleCopy, VolumeLocation, VolumeMove};
-use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
+use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, Volume, VolumeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,6 +19,9 @@ pub(crate) struct VolumeSet {
     /// The last `size` of each volume that an instance has had here, in bytes. One that leaves the manifest keeps its data.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sizes: BTreeMap<VolumeName, Option<u64>>,
+    /// Each volume as the last instance had it that has got it or given it back, also one that has left the manifest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<Volume>,
     /// When it was created, ms since 1970.
     pub created_ms: u64,
     /// When an instance was placed with them last, or gave them back, or their restore failed, ms since 1970.
@@ -95,6 +98,18 @@ impl VolumeSet {
         listed.iter().take(Self::NAMES_MAX).filter_map(|name| name.parse().ok()).collect()
     }
 
+    /// Notes how an instance mounts them.
+    pub(crate) fn note_mounts(&mut self, volumes: &[Volume]) {
+        self.mounts.retain(|old| volumes.iter().all(|volume| volume.name != old.name));
+        self.mounts.splice(..0, volumes.iter().cloned());
+        self.mounts.truncate(Self::NAMES_MAX);
+    }
+
+    /// The [`Self::mounts`] that their service has not left.
+    pub(crate) fn present_mounts(&self) -> impl Iterator<Item = &Volume> {
+        self.mounts.iter().filter(|volume| self.names.contains(&volume.name))
+    }
+
     /// When they became their service's, ms since 1970.
     pub(crate) fn assigned_ms(&self) -> u64 {
         self.chosen_ms.unwrap_or(self.created_ms)
@@ -141,6 +156,7 @@ impl VolumeSet {
             host: host.clone(),
             names,
             sizes: BTreeMap::new(),
+            mounts: Vec::new(),
             created_ms: now_ms,
             used_ms: now_ms,
             ordinal: None,
