@@ -133,6 +133,9 @@ pub struct InstanceView {
     /// `stopped`, or `unknown` (its host is not alive).
     #[schema(value_type = String)]
     pub state: InstanceState,
+    /// Whether it has stayed healthy for its service's `min_healthy_time`.
+    #[serde(default)]
+    pub available: Option<bool>,
     /// Whether it is being drained.
     pub draining: bool,
     pub placed_ms: u64,

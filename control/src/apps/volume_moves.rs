@@ -33,7 +33,8 @@ pub(crate) enum MoveEvent {
     Verified,
     /// Anything that ends a move before the commit.
     Aborted(String),
-    Serves,
+    /// The successor has been healthy for this long, in ms.
+    Serves(u64),
     StartFailed(String),
     /// The target has fenced its copy, which has not served.
     Recalled,
@@ -127,13 +128,13 @@ impl MoveStep<'_, '_> {
                 self.set.stale_copies.push(StaleCopy { host: to.host, kept_as: None });
                 self.fail(why, if self.now.stopped_ms.is_some() { Reverting } else { Failed })
             }
-            (Starting, MoveEvent::Serves) => {
+            (Starting, MoveEvent::Serves(healthy_ms)) => {
                 self.now.pause_ms = self
                     .now
                     .instance
                     .as_ref()
                     .and(self.now.stopped_ms)
-                    .map(|at| self.now_ms.saturating_sub(at));
+                    .map(|at| self.now_ms.saturating_sub(at).saturating_sub(healthy_ms));
                 self.set.stale_copies.push(StaleCopy { host: from.host, kept_as: None });
                 Done
             }
@@ -295,14 +296,14 @@ mod tests {
         let platform = Platform::with(|_| {}).await;
         let (why, stop) = (String::new, [Began, CaughtUp, SuccessorPrepared]);
         for (events, expected) in [
-            (vec![Verified, Serves], "done at b, removes a"),
-            (vec![Verified, Aborted(why()), Serves], "done at b, removes a"),
-            (vec![Serves, Aborted(why()), Verified], "reverting at a, removes b"),
+            (vec![Verified, Serves(0)], "done at b, removes a"),
+            (vec![Verified, Aborted(why()), Serves(0)], "done at b, removes a"),
+            (vec![Serves(0), Aborted(why()), Verified], "reverting at a, removes b"),
             (vec![Aborted(why()), Reinstated], "failed at a, removes b"),
             (vec![Verified, StartFailed(why())], "reverting at b"),
             (vec![Verified, StartFailed(why()), Recalled, Reinstated], "failed at a, keeps b"),
             (vec![Verified, StartFailed(why()), RecallRefused], "failed at b, keeps a"),
-            (vec![Verified, TargetLost(why()), Serves], "failed at b, keeps a"),
+            (vec![Verified, TargetLost(why()), Serves(0)], "failed at b, keeps a"),
         ] {
             let (context, all) = (platform.parts.context.clone(), [&stop[..], &events].concat());
             let moved = platform.store.change(move |change| {

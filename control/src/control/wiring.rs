@@ -200,6 +200,7 @@ impl Wiring {
             world: api.world.clone(),
             context: api.context.clone(),
             settle: Duration::from_millis(api.config.timing.settle_ms),
+            min_healthy_ms: api.config.timing.min_healthy_ms,
             metrics: MoveMetrics::new(&handles.metrics),
         };
         tasks.spawn_vital("control volume moves", moves.run(drain.clone()));

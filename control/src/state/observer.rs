@@ -8,7 +8,7 @@ use atoll_process::Drain;
 use atoll_wire::record::{self, NodeFacts};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// How long changes are gathered before the world is updated: they come in bursts.
@@ -91,7 +91,8 @@ fn apply_instance(instances: &mut Instances, host: &NodeName, entry: &Arc<Entry>
     }
     match entry.decode::<record::Instance>() {
         Ok(facts) => {
-            instances.insert(&id, ObservedInstance::from_record(host.clone(), entry.scope.as_str(), facts));
+            let report = ObservedInstance::from_record(host.clone(), entry.scope.as_str(), facts);
+            instances.insert(&id, report.following(instances.get(&id), Instant::now()));
         }
         Err(error) => tracing::warn!(key = %entry.key, %error, "an instance's record cannot be read"),
     }

@@ -7,6 +7,7 @@ use atoll_wire::record::{self, NodeFacts, exit::StartFailure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// A snapshot. It holds what gossip has delivered here, which may be outdated and is not stored.
 #[derive(Debug, Clone, Default)]
@@ -119,6 +120,8 @@ pub(crate) struct ObservedInstance {
     pub state: InstanceState,
     /// The full record.
     pub facts: record::Instance,
+    /// When this node first saw the program's present run in this state; `None` counts as long ago.
+    since: Option<Instant>,
 }
 
 /// A node, as it reports itself.
@@ -157,7 +160,22 @@ impl ObservedInstance {
             State::Exited => InstanceState::Exited,
             State::Stopped => InstanceState::Stopped,
         };
-        Self { host, region: region.to_owned(), state, facts }
+        Self { host, region: region.to_owned(), state, facts, since: None }
+    }
+
+    /// Dates a report that arrives `now`, and replaces `previous`.
+    #[must_use]
+    pub(crate) fn following(self, previous: Option<&Self>, now: Instant) -> Self {
+        let run = |report: &Self| (report.state, report.facts.restarts);
+        let same = previous.filter(|previous| run(previous) == run(&self));
+        Self { since: same.map_or(Some(now), |previous| previous.since), ..self }
+    }
+
+    /// Whether it has stayed healthy for its `min_healthy_time`. A program without checks is healthy as soon as it runs,
+    /// also one that is about to exit.
+    pub(crate) fn is_available(&self, min_healthy_ms: u64, now: Instant) -> bool {
+        self.state == InstanceState::Healthy
+            && self.since.is_none_or(|since| now - since >= Duration::from_millis(min_healthy_ms))
     }
 
     /// Whether its host does not have the data of its volumes, so that it does not start.

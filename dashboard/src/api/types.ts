@@ -1637,6 +1637,8 @@ export type InstanceView = {
   app: string;
   /** Whether its program is stopped until a request comes. Its state is `healthy` then. */
   asleep: boolean;
+  /** Whether it has stayed healthy for its service's `min_healthy_time`. */
+  available?: boolean | null;
   /** Set while the program keeps exiting: more than once, and again within the last minute. */
   crashing?: CrashView | null;
   /** Why the instance is not healthy. */

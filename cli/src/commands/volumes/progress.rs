@@ -13,8 +13,8 @@ const CONTROL_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it says that it still waits.
 pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
 
-/// Waits until the instance that has the volumes is healthy, or crashes repeatedly. With `is_waived`, their host is about
-/// to learn that they may be outdated.
+/// Waits until the instance that has the volumes stays healthy, or crashes repeatedly. With `is_waived`, their host is
+/// about to learn that they may be outdated.
 pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_waived: bool) -> Outcome {
     let path = format!("/v1/instances?app={}", encode(app));
     let status_path = format!("/v1/status/{}", encode(app));
@@ -39,7 +39,8 @@ pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_wai
             Some(crash) => {
                 Some(Err(format!("the program keeps ending with the restored data ({})", crash.ended)))
             }
-            None => (instance.state == InstanceState::Healthy).then_some(Ok(())),
+            // COMPAT(3a0bc0ae): its control does not report `available`.
+            None => instance.available.unwrap_or(instance.state == InstanceState::Healthy).then_some(Ok(())),
         }
     })
     .await

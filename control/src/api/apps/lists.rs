@@ -18,6 +18,8 @@ use atoll_wire::record;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use std::collections::BTreeMap;
+use std::time::Instant;
 
 /// After this time without an exit, a program no longer counts as crashing, ms.
 const CRASH_FORGOTTEN_MS: u64 = 60_000;
@@ -44,7 +46,7 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
     move |service: Service| {
         let id = service.target.as_ref();
         let revision = id.and_then(|id| api.store.get::<Revision>(RevisionKey(&service.cluster, id)));
-        let mut regions = std::collections::BTreeMap::<String, RegionView>::new();
+        let mut regions = BTreeMap::<String, RegionView>::new();
         let spec = revision.as_ref().map(|revision| &revision.spec);
         if let Some(spec) = spec {
             for (region, scale) in &spec.regions {
@@ -137,6 +139,7 @@ pub(in crate::api) fn instances_of(api: &Api, prefix: &str) -> Vec<InstanceView>
 
 fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
     let (world, store) = (api.world(), api.store.clone());
+    let (default_ms, mut min_healthy_ms) = (api.config.timing.min_healthy_ms, BTreeMap::new());
     move |placement: Placement| {
         let seen = world.instances.get(&placement.instance).filter(|seen| seen.host == placement.host);
         let state = match seen {
@@ -145,8 +148,18 @@ fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
             Some(seen) => seen.state.into(),
         };
         let cause = fencing::of_placement(&store, &world, &placement);
+        let own_ms = min_healthy_ms
+            .entry((placement.cluster.clone(), placement.revision.clone()))
+            .or_insert_with(|| {
+                store
+                    .get::<Revision>(RevisionKey(&placement.cluster, &placement.revision))?
+                    .spec
+                    .min_healthy_ms
+            });
+        let is_available = state == InstanceState::Healthy
+            && seen.is_some_and(|seen| seen.is_available(own_ms.unwrap_or(default_ms), Instant::now()));
         let view = instance_view(placement, seen, state);
-        InstanceView { detail: cause.unwrap_or(view.detail), ..view }
+        InstanceView { detail: cause.unwrap_or(view.detail), available: Some(is_available), ..view }
     }
 }
 
@@ -165,6 +178,7 @@ fn instance_view(
         region: placement.region.to_string(),
         host: placement.host.to_string(),
         state,
+        available: None,
         draining: placement.state == PlacementState::Drain,
         placed_ms: placement.placed_ms,
         started_ms: facts.map(|facts| facts.started_ms),

@@ -9,7 +9,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::{
     Backups, ControlBackups, LostVolumes, Placement, Recovery, Service, VolumeSet,
 };
-use crate::state::world::{InstanceState, World};
+use crate::state::world::World;
 use crate::tasks::backups::backup_spec;
 use atoll_api_types::recovery::{ControlBackupsView, LostVolumesView, RecoveryRequest, RecoveryView};
 use atoll_api_types::states::LostVolumesState;
@@ -19,6 +19,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 /// The state of control's own backups
 #[utoipa::path(get, path = "/v1/platform/backups", responses((status = 200, body = ControlBackupsView)))]
@@ -78,7 +79,7 @@ pub(in crate::api) async fn back_up(
 #[utoipa::path(get, path = "/v1/platform/recovery", responses((status = 200, body = RecoveryView)))]
 pub(in crate::api) async fn show(State(api): State<Api>) -> Json<RecoveryView> {
     let world = api.world();
-    Json(api.store.read(|store| view(store, &world)))
+    Json(api.store.read(|store| view(store, &world, api.config.timing.min_healthy_ms)))
 }
 
 /// Repeats the failed restores of a recovery, and maps regions that have no host
@@ -90,7 +91,7 @@ pub(in crate::api) async fn resume(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let RecoveryRequest { region_map } = decode(&request.body)?;
-    let (world, context) = (api.world(), api.context());
+    let (world, context, min_healthy_ms) = (api.world(), api.context(), api.config.timing.min_healthy_ms);
     change(&api, request, move |change| {
         let mut state = change.get::<Recovery>(Recovery::TAIL).ok_or_else(|| {
             Problem::conflict(
@@ -118,12 +119,12 @@ pub(in crate::api) async fn resume(
         for lost in change.list::<LostVolumes>("").into_iter().filter(|lost| !lost.failure.is_empty()) {
             change.put(&LostVolumes { failure: String::new(), ..lost })?;
         }
-        Ok((StatusCode::ACCEPTED, view(change, &world)))
+        Ok((StatusCode::ACCEPTED, view(change, &world, min_healthy_ms)))
     })
     .await
 }
 
-fn view(store: &Change<'_>, world: &World) -> RecoveryView {
+fn view(store: &Change<'_>, world: &World, min_healthy_ms: u64) -> RecoveryView {
     let Some(state) = store.get::<Recovery>(Recovery::TAIL) else { return RecoveryView::default() };
     let volumes = Vec::from_iter(
         store.list::<LostVolumes>("").iter().filter_map(|lost| volumes_view(store, world, &state, lost)),
@@ -144,7 +145,10 @@ fn view(store: &Change<'_>, world: &World) -> RecoveryView {
             !spec.is_external() && spec.schedule.is_none() && served.iter().any(|(_, count)| **count > 0);
         let name = service.cluster.to_string();
         let is_healthy = store.list::<Placement>(&format!("{name}/")).iter().any(|placement| {
-            world.instances.get(&placement.instance).is_some_and(|seen| seen.state == InstanceState::Healthy)
+            world
+                .instances
+                .get(&placement.instance)
+                .is_some_and(|seen| seen.is_available(min_healthy_ms, Instant::now()))
         });
         if should_run && !is_healthy && !without_data.contains(name.as_str()) {
             unhealthy_services.push(name);

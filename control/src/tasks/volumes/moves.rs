@@ -41,6 +41,8 @@ pub(crate) struct VolumeMoves {
     pub context: Context,
     /// How long gossip takes to reach every gateway.
     pub settle: Duration,
+    /// The default of `min_healthy_time`.
+    pub min_healthy_ms: u64,
     pub metrics: MoveMetrics,
 }
 

@@ -107,3 +107,31 @@ fn a_drain_stops_no_further_service_of_an_app_after_a_failed_move() {
     let is_untouched = |one: &&serde_json::Value| before.iter().any(|old| old["id"] == one["id"]);
     assert_eq!(platform.instances("pair").iter().filter(is_untouched).count(), 1);
 }
+
+#[test]
+fn a_program_without_checks_that_exits_fails_its_restore_and_its_move() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let manifest = r#"manifest = 2
+app = "worker"
+regions.cdg.min = 1
+[service.main]
+run = ["sh", "-c", "test $ATOLL_REGION = cdg -a ! -e $VOLUME_DATA/damage && exec sleep 3600; sleep 0.5; exit 1"]
+files = []
+port = false
+min_healthy_time = "5s"
+volume = [{ name = "data" }]
+"#;
+    platform.deploy(&platform.manifest("worker", manifest));
+    let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code).stderr;
+    let first_id = |path| platform.api(path)[0]["id"].as_str().unwrap().to_owned();
+    let volumes = first_id("/v1/volumes");
+    run(&["exec", "worker/main", "--", "sh", "-c", "echo bad >$VOLUME_DATA/damage"], 0);
+    run(&["backups", "create", "worker/main"], 0);
+    let backup = first_id("/v1/backups");
+    run(&["exec", "worker/main", "--", "sh", "-c", "rm $VOLUME_DATA/damage"], 0);
+
+    assert!(run(&["backups", "restore", &backup], 1).contains("keeps ending with the restored data"));
+    run(&["volumes", "use", &volumes], 0);
+    assert!(run(&["volumes", "move", &volumes, "--to", "was"], 1).contains("is kept as volumes"));
+}
