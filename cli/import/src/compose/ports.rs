@@ -6,7 +6,7 @@ use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 
 /// Commands for which services use a database's image without its server.
-const TOOLS: [&str; 14] = [
+const TOOLS: &[&str] = &[
     "tail",
     "while",
     "cron",
@@ -21,6 +21,21 @@ const TOOLS: [&str; 14] = [
     "mariadb-dump",
     "mongosh",
     "mongodump",
+    "etcdctl",
+    "pg_isready",
+    "mysqladmin",
+    "mc",
+    "cqlsh",
+    "clickhouse-client",
+    "kafka-topics",
+    "kafka-topics.sh",
+    "rabbitmqadmin",
+];
+/// Words of a script that precede a command's program.
+const SHELL_PREFIXES: &[&str] = &["while", "until", "do", "if", "then", "else", "!", "exec"];
+const SHELL_UTILITIES: &[&str] = &[
+    "for", "done", "fi", "set", "true", ":", "[", "test", "sleep", "echo", "date", "cat", "grep", "gzip",
+    "find", "rm", "exit",
 ];
 
 /// Ports at which programs usually speak something other than plain HTTP, besides those of databases.
@@ -124,9 +139,22 @@ fn runs_tool(draft: &Draft) -> bool {
     match words.iter().find(|word| !["sh", "bash", "-c", "-ec", "exec"].contains(word)) {
         // A server may follow a delay.
         Some(&"sleep") => words.iter().rev().nth(1) == Some(&"sleep"),
-        Some(program) => TOOLS.contains(program),
+        Some(program) => TOOLS.contains(program) || (draft.ports.is_empty() && is_client_script(draft)),
         None => false,
     }
+}
+
+/// Whether a shell's script runs nothing but clients and common utilities, as in a loop or a seed of data.
+fn is_client_script(draft: &Draft) -> bool {
+    let Some(script) = draft.words().skip_while(|word| !["-c", "-ec"].contains(&word.as_str())).nth(1) else {
+        return false;
+    };
+    let script = script.replace(">&", ">");
+    let is_program = |word: &&str| !SHELL_PREFIXES.contains(word) && !word.contains(['=', '>']);
+    let commands = script.split([';', '&', '|', '\n']);
+    let mut programs =
+        commands.filter_map(|command| command.split_whitespace().find(is_program)?.rsplit('/').next());
+    programs.all(|program| TOOLS.contains(&program) || SHELL_UTILITIES.contains(&program))
 }
 
 fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {

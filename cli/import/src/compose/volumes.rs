@@ -163,7 +163,7 @@ fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, n
         && !is_file
         && (is_data || !is_within(source, ".") || had_volume(&one.path, draft, project))
     {
-        if kind == PathKind::Folder {
+        if kind == PathKind::Folder && !had_volume(&one.path, draft, project) {
             notes.assumed(
                 *line,
                 key,

@@ -444,6 +444,19 @@ volumes: { a: { name: same }, b: { name: same } }";
 }
 
 #[test]
+fn a_script_of_clients_gets_no_port() {
+    for (script, expected) in [
+        ("until pg_isready -h db >/dev/null 2>&1; do sleep 1; done; A=b psql -h db", Protocol::None),
+        ("for i in 1 2; do pg_dump -h db | gzip >/dump; done >/log", Protocol::None),
+        ("until pg_isready -h db; do sleep 1; done; exec postgres", Protocol::Tcp),
+        ("/start.sh & psql -f seed.sql; sleep infinity", Protocol::Tcp),
+    ] {
+        let text = format!("services: {{ a: {{ image: postgres, command: [sh, -c, '{script}'] }} }}");
+        assert_eq!(service(&deployed(&text, &[]).0, "a").protocol, expected, "{script}");
+    }
+}
+
+#[test]
 fn services_meet_as_under_compose() {
     let text = "services:
   web: { image: a, hostname: front, depends_on: [php, api], environment: { a.b: c, BACKEND: 'http://api:81' } }
