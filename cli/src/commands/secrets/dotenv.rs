@@ -6,9 +6,12 @@
 
 use atoll_model::SecretName;
 use atoll_os::text;
+use std::collections::HashMap;
 
 /// Takes the place of `$` for `dotenvy`. Files that contain it are refused.
 const DOLLAR: char = '\0';
+/// Maximum bytes that the references of one file insert: each line could double the previous one.
+const EXPANSION_BYTES_MAX: usize = 1 << 20;
 
 /// One `NAME=value`.
 pub(super) struct Entry {
@@ -34,8 +37,49 @@ pub(super) enum DotenvError {
     Escape,
     #[error("backticks are not quotes here; put the value in single or double quotes")]
     Backtick,
-    #[error("`${{…}}` is not expanded: write the value out, or put it in single quotes to keep the text")]
+    #[error(
+        "`${{…}}` must name an earlier line: write the value out, or put it in single quotes to keep the text"
+    )]
     Reference,
+    #[error("the file's references expand to more than 1 MiB")]
+    ExpansionLimit,
+}
+
+/// The values of the earlier lines.
+#[derive(Default)]
+struct Scope {
+    values: HashMap<String, String>,
+    expansion_bytes: usize,
+}
+
+impl Scope {
+    /// Replaces `${NAME}` and `${NAME:-default}` in a value that has [`DOLLAR`] for each unescaped `$`.
+    fn expand(&mut self, template: &str) -> Result<String, DotenvError> {
+        let mut parts = template.split(DOLLAR);
+        let mut result = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let Some(braced) = part.strip_prefix('{') else {
+                result.extend(["$", part]);
+                continue;
+            };
+            let (reference, rest) = braced.split_once('}').ok_or(DotenvError::Reference)?;
+            let lookup = |name: &str| self.values.get(name).map(String::as_str);
+            let value = match reference.split_once(":-") {
+                Some((name, default)) => {
+                    lookup(name).map(|value| if value.is_empty() { default } else { value })
+                }
+                None => lookup(reference),
+            };
+            // A default is no answer for an unknown name: its author may have meant a password in the environment.
+            let value = value.ok_or(DotenvError::Reference)?;
+            result.extend([value, rest]);
+            self.expansion_bytes += value.len();
+            if self.expansion_bytes > EXPANSION_BYTES_MAX {
+                return Err(DotenvError::ExpansionLimit);
+            }
+        }
+        Ok(result)
+    }
 }
 
 /// Returns the entries in the order of the file, or the first error with its line.
@@ -43,12 +87,12 @@ pub(super) fn parse(file: &str) -> Result<Vec<Entry>, (usize, DotenvError)> {
     if let Some(index) = text::lines(file).position(|line| line.contains(DOLLAR)) {
         return Err((index + 1, DotenvError::Nul));
     }
-    let (mut lines, mut entries) = (text::lines(file).zip(1..), Vec::new());
+    let (mut lines, mut entries, mut scope) = (text::lines(file).zip(1..), Vec::new(), Scope::default());
     while let Some((first, line)) = lines.next() {
         let first = first.trim_start();
         if !first.is_empty() && !first.starts_with('#') {
             let following = lines.by_ref().map(|(text, _)| text);
-            entries.push(entry(line, first, following).map_err(|error| (line, error))?);
+            entries.push(entry(line, first, following, &mut scope).map_err(|error| (line, error))?);
         }
     }
     Ok(entries)
@@ -58,26 +102,27 @@ fn entry<'t>(
     line: usize,
     first: &'t str,
     following: impl Iterator<Item = &'t str>,
+    scope: &mut Scope,
 ) -> Result<Entry, DotenvError> {
     let (head, rest) = first.split_once('=').ok_or(DotenvError::Name)?;
-    let name = pair(&format!("{head}=")).and_then(|(name, _)| name.parse().ok()).ok_or(DotenvError::Name)?;
-    let (value, expandable) = match rest.trim_start().chars().next() {
+    let name: SecretName =
+        pair(&format!("{head}=")).and_then(|(name, _)| name.parse().ok()).ok_or(DotenvError::Name)?;
+    let template = match rest.trim_start().chars().next() {
         Some('`') => return Err(DotenvError::Backtick),
         Some(quote @ ('"' | '\'')) => {
             let written = quoted(quote, rest.trim_start(), following)?;
             let (_, value) = pair(&format!("A={written}")).ok_or(DotenvError::Escape)?;
-            (value.replace(DOLLAR, "$"), if quote == '"' { written } else { String::new() })
+            if quote == '"' { value } else { value.replace(DOLLAR, "$") }
         }
         _ => {
             let comment = [" #", "\t#"].into_iter().filter_map(|start| rest.find(start)).min();
             let value = comment.map_or(rest, |at| rest.split_at(at).0).trim();
-            (value.to_owned(), value.replace('$', DOLLAR.encode_utf8(&mut [0; 1])))
+            value.replace('$', DOLLAR.encode_utf8(&mut [0; 1]))
         }
     };
-    let mut after_dollars = expandable.split(DOLLAR).skip(1);
-    if after_dollars.clone().any(|after| after.starts_with('{')) {
-        return Err(DotenvError::Reference);
-    }
+    let value = scope.expand(&template)?;
+    scope.values.insert(name.to_string(), value.clone());
+    let mut after_dollars = template.split(DOLLAR).skip(1);
     let looks_like_variable =
         after_dollars.any(|after| after.starts_with(|char: char| char.is_ascii_alphabetic() || char == '_'));
     Ok(Entry { line, name, value, looks_like_variable })
@@ -144,6 +189,14 @@ mod tests {
     }
 
     #[test]
+    fn references_get_the_values_of_earlier_lines() {
+        let entries = parse("A='${B}'\nB=\nC=\"<${A}> ${B:-b}${B}\"\nA=${A:-a}$").unwrap();
+        assert_eq!([&entries[2].value, &entries[3].value], ["<${B}> b", "${B}$"]);
+        let doubling = format!("A=a\n{}", "A=${A}${A}\n".repeat(64));
+        assert_eq!(parse(&doubling).err(), Some((21, DotenvError::ExpansionLimit)));
+    }
+
+    #[test]
     fn errors_have_their_line() {
         for (line, error) in [
             ("hunter2", DotenvError::Name),
@@ -153,8 +206,8 @@ mod tests {
             ("B='c' d", DotenvError::AfterQuote),
             (r#"B="\q""#, DotenvError::Escape),
             ("B=`c`", DotenvError::Backtick),
-            ("B=${A}", DotenvError::Reference),
-            ("B=\"${A}\"", DotenvError::Reference),
+            ("B=${PATH}", DotenvError::Reference),
+            ("B=\"${PATH:-a}\"", DotenvError::Reference),
         ] {
             assert_eq!(parse(&format!("A='1\n2'\n\n{line}\n")).err(), Some((4, error)), "{line}");
         }
