@@ -202,7 +202,7 @@ impl ClientRequests {
         context.note_host(&host);
         context.admit(self.admit(routed.cluster.to.org_slot)?);
         if let Some(slot) = routed.cluster.site.as_ref().filter(|_| edits.is_none() && delay.is_none())
-            && let Some(response) = self.site_fast_path(slot, &exchange.request, &routed, context)
+            && let Some(response) = self.site_fast_path(slot, exchange, &routed, context)
         {
             return Ok(FastPath::Done(response));
         }

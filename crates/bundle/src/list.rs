@@ -228,6 +228,14 @@ impl List {
     pub fn file(&self, path: &str) -> Option<&Entry> {
         Tree::new(&self.entries).file(path)
     }
+
+    /// Returns the path of the file or folder to which each link leads, by the link's path.
+    #[must_use]
+    pub fn link_targets(&self) -> HashMap<&str, String> {
+        let tree = Tree::new(&self.entries);
+        let links = self.entries.iter().filter(|entry| matches!(entry, Entry::Link { .. })).map(Entry::path);
+        links.filter_map(|path| Some((path, tree.canonical(path)?))).collect()
+    }
 }
 
 /// Checks each entry by itself, and returns the size of all files.

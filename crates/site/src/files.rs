@@ -72,39 +72,12 @@ impl Assets {
     }
 }
 
-fn is_hidden(path: &str) -> bool {
+pub(crate) fn is_hidden(path: &str) -> bool {
     path.strip_prefix(".well-known/").unwrap_or(path).split('/').any(|name| name.starts_with('.'))
 }
 
 fn is_served(path: &str) -> bool {
     !is_hidden(path) && ![redirects::FILE, headers::FILE].contains(&path)
-}
-
-/// The part of a bundle that is a site: what is below `folder` (`.`: all but the manifest), without dotfiles.
-///
-/// # Errors
-/// Nothing is left, or it has a link.
-pub fn published(list: &List, folder: &str) -> Result<List, SiteError> {
-    let mut entries = Vec::new();
-    for entry in list.entries() {
-        let below = match folder {
-            "." => Some(entry.path()).filter(|path| *path != "atoll.toml"),
-            _ => entry.path().strip_prefix(folder).and_then(|rest| rest.strip_prefix('/')),
-        };
-        match (entry, below.filter(|path| !is_hidden(path))) {
-            (Entry::File { size, sha256, .. }, Some(path)) => {
-                entries.push(Entry::File {
-                    path: path.to_owned(),
-                    executable: false,
-                    size: *size,
-                    sha256: *sha256,
-                });
-            }
-            (Entry::Link { path, .. }, Some(_)) => return Err(SiteError::Link(path.clone())),
-            _ => {}
-        }
-    }
-    if entries.is_empty() { Err(SiteError::Empty) } else { Ok(List::new(entries)?) }
 }
 
 fn extension(path: &str) -> String {

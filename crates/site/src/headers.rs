@@ -1,8 +1,9 @@
 //! `_headers`: a path, and below it lines of `Name: value`, or `! Name` to remove a field. All rules that match apply.
 
-use crate::pattern::PathPattern;
-use crate::{SiteError, rule_lines};
-use http::header::{HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
+use crate::pattern::{PathPattern, rule_path};
+use crate::request::SiteRequest;
+use crate::rule_file::RuleFaults;
+use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 
 pub(crate) const FILE: &str = "_headers";
 /// A response is compared with each rule, and may get all their fields.
@@ -31,38 +32,59 @@ struct HeaderRule {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct HeaderRules(Vec<HeaderRule>);
+pub(crate) struct HeaderRules {
+    rules: Vec<HeaderRule>,
+    /// Whether any rule names `Content-Encoding`.
+    has_coding: bool,
+}
 
 impl HeaderRules {
-    pub(crate) fn parse(text: &str) -> Result<Self, SiteError> {
-        let (mut rules, mut bytes) = (Vec::new(), 0);
-        for (line, text) in rule_lines(text) {
-            let wrong = |what: &str| SiteError::Rule { file: FILE, line, what: what.to_owned() };
-            if ["/", "https://", "http://"].iter().any(|start| text.starts_with(start)) {
-                rules.push(HeaderRule { path: PathPattern::parse(text).map_err(wrong)?, fields: Vec::new() });
-            } else {
-                let rule =
-                    rules.last_mut().ok_or_else(|| wrong("a path such as `/*` comes before its fields"))?;
-                rule.fields.push(parse_field(text).map_err(wrong)?);
-                bytes += text.len();
+    pub(crate) fn parse(text: &str, faults: &mut RuleFaults) -> Self {
+        let (mut all, mut bytes, mut paths) = (Self::default(), 0, 0);
+        faults.read(FILE, text, |line| {
+            let is_path = ["/", "*", "https://", "http://"].iter().any(|start| line.starts_with(start));
+            paths += usize::from(is_path);
+            bytes += if is_path { 0 } else { line.len() };
+            if paths > RULES_MAX || bytes > FIELDS_BYTES_MAX {
+                return Err("a site has at most 100 paths here, with 32 KiB of fields");
             }
-            if rules.len() > RULES_MAX || bytes > FIELDS_BYTES_MAX {
-                return Err(wrong("a site has at most 100 paths here, with 32 KiB of fields"));
+            if is_path {
+                all.rules.push(HeaderRule { path: PathPattern::parse(line)?, fields: Vec::new() });
+            } else if paths == 0 {
+                return Err("a path such as `/*` comes before its fields");
+            } else if let Some(rule) = all.rules.last_mut() {
+                let (name, value) = parse_field(line)?;
+                all.has_coding |= name == CONTENT_ENCODING;
+                rule.fields.push((name, value));
             }
-        }
-        Ok(Self(rules))
+            Ok(())
+        });
+        all
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.rules.is_empty()
+    }
+
+    fn fields_for(
+        &self,
+        request: SiteRequest<'_>,
+    ) -> impl Iterator<Item = &(HeaderName, Option<HeaderValue>)> {
+        let path = rule_path(request.path);
+        self.rules
+            .iter()
+            .filter(move |rule| rule.path.captures(&request, &path).is_some())
+            .flat_map(|rule| &rule.fields)
+    }
+
+    pub(crate) fn sets_coding(&self, request: SiteRequest<'_>) -> bool {
+        self.has_coding && self.fields_for(request).any(|(name, _)| name == CONTENT_ENCODING)
     }
 
     /// A rule's field replaces the edge's default, and joins that of an earlier rule.
-    pub(crate) fn apply(&self, path: &str, fields: &mut HeaderMap) {
+    pub(crate) fn apply(&self, request: SiteRequest<'_>, fields: &mut HeaderMap) {
         let mut set: Vec<&HeaderName> = Vec::new();
-        for (name, value) in
-            self.0.iter().filter(|rule| rule.path.captures(path).is_some()).flat_map(|rule| &rule.fields)
-        {
+        for (name, value) in self.fields_for(request) {
             match value {
                 // The edge varies by the coding, whatever a rule says.
                 Some(value) if set.contains(&name) || name == SET_COOKIE || name == http::header::VARY => {
@@ -70,7 +92,8 @@ impl HeaderRules {
                 }
                 Some(value) => {
                     fields.insert(name, value.clone());
-                    set.push(name);
+                    // Two rules that name a file's coding don't compress it twice.
+                    set.extend((name != CONTENT_ENCODING).then_some(name));
                 }
                 None => drop(fields.remove(name)),
             }

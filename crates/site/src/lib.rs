@@ -5,11 +5,17 @@
 mod files;
 mod headers;
 mod pattern;
+mod publish;
 mod redirects;
+mod request;
 mod resolve;
+mod rule_file;
 
-pub use files::{Assets, SiteFile, published};
-pub use resolve::{Resolution, SiteRequest};
+pub use files::{Assets, SiteFile};
+pub use publish::published;
+pub use request::SiteRequest;
+pub use resolve::Resolution;
+pub use rule_file::RuleFaults;
 
 use atoll_bundle::{Digest, Entry, List};
 use files::FileIndex;
@@ -24,11 +30,11 @@ pub const RULES_BYTES_MAX: u64 = 1 << 20;
 /// Why a bundle can't be served.
 #[derive(Debug, thiserror::Error)]
 pub enum SiteError {
-    #[error("{file}:{line}: {what}")]
-    Rule { file: &'static str, line: usize, what: String },
+    #[error("{0}")]
+    Rules(RuleFaults),
     #[error("{file} can't be read: {cause}")]
     Unreadable { file: &'static str, cause: String },
-    #[error("`{}` is a symbolic link, which edges don't follow: put a copy in its place", .0.escape_debug())]
+    #[error("`{}` is a symbolic link, and its target is not below the site's folder or is hidden: put a copy in its place", .0.escape_debug())]
     Link(String),
     #[error("it has no files to serve")]
     Empty,
@@ -51,7 +57,7 @@ impl Site {
     /// `read` returns a content of the bundle, of at most [`RULES_BYTES_MAX`].
     ///
     /// # Errors
-    /// The first fault, worded for the site's developer.
+    /// The faults, worded for the site's developer.
     pub fn new(
         list: &List,
         is_spa: bool,
@@ -74,8 +80,14 @@ impl Site {
         if is_spa && files.get("/index.html").is_none() {
             return Err(SiteError::NoIndex);
         }
-        let redirects = Redirects::parse(&text(redirects::FILE)?)?;
-        Ok(Self { files, redirects, headers: HeaderRules::parse(&text(headers::FILE)?)?, is_spa })
+        let mut faults = RuleFaults::default();
+        let redirects = Redirects::parse(&text(redirects::FILE)?, &mut faults);
+        let headers = HeaderRules::parse(&text(headers::FILE)?, &mut faults);
+        if faults.is_empty() {
+            Ok(Self { files, redirects, headers, is_spa })
+        } else {
+            Err(SiteError::Rules(faults))
+        }
     }
 
     /// Whether `_headers` has any rule.
@@ -84,20 +96,18 @@ impl Site {
         !self.headers.is_empty()
     }
 
-    /// Applies `_headers` to the response for a request's path.
-    pub fn apply_headers(&self, path: &str, fields: &mut HeaderMap) {
-        if self.has_header_rules()
-            && let Some(path) = pattern::decode(path)
-        {
-            self.headers.apply(&path, fields);
+    /// Applies `_headers` to the response for a request.
+    pub fn apply_headers(&self, request: SiteRequest<'_>, fields: &mut HeaderMap) {
+        if self.has_header_rules() {
+            self.headers.apply(request, fields);
         }
     }
-}
 
-/// The lines of a rule file that are neither empty nor comments, with their numbers.
-fn rule_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = (1..).zip(atoll_os::text::lines(text).map(str::trim));
-    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    /// Whether `_headers` decides the response's `Content-Encoding`, so that the file must be sent as it is.
+    #[must_use]
+    pub fn sets_coding(&self, request: SiteRequest<'_>) -> bool {
+        self.headers.sets_coding(request)
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! `_redirects`: lines of `FROM TO [STATUS][!]`. The first one that matches applies.
 
 use crate::pattern::{Captures, PathPattern, trimmed};
-use crate::{SiteError, rule_lines};
+use crate::request::SiteRequest;
+use crate::rule_file::RuleFaults;
 use http::StatusCode;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::collections::HashMap;
@@ -9,7 +10,7 @@ use std::collections::HashMap;
 pub(crate) const FILE: &str = "_redirects";
 /// Maximum rules, and those among them that a request is compared with one by one.
 const RULES_MAX: usize = 10_000;
-const PATTERNS_MAX: usize = 100;
+const PATTERNS_MAX: usize = 500;
 const LINE_BYTES_MAX: usize = 2_000;
 /// Maximum length of a target with its captures.
 const TARGET_BYTES_MAX: usize = 8 << 10;
@@ -35,31 +36,36 @@ pub(crate) struct Redirects {
 }
 
 impl Redirects {
-    pub(crate) fn parse(text: &str) -> Result<Self, SiteError> {
+    pub(crate) fn parse(text: &str, faults: &mut RuleFaults) -> Self {
         let mut all = Self::default();
-        for (line, text) in rule_lines(text) {
-            let wrong = |what: &str| SiteError::Rule { file: FILE, line, what: what.to_owned() };
-            let (rule, place) = (Rule::parse(text).map_err(wrong)?, all.rules.len());
-            match rule.from.literal() {
-                Some(path) => {
-                    for literals in &mut all.literals[..=usize::from(rule.is_forced)] {
-                        literals.entry(path.into()).or_insert(place);
-                    }
-                }
-                None => all.patterns.push(place),
-            }
-            all.rules.push(rule);
-            if all.rules.len() > RULES_MAX || all.patterns.len() > PATTERNS_MAX {
-                return Err(wrong(
-                    "a site has at most 10,000 rules, 100 of them with a `*` or a placeholder",
-                ));
-            }
+        faults.read(FILE, text, |line| all.add(Rule::parse(line)?));
+        all
+    }
+
+    fn add(&mut self, rule: Rule) -> Result<(), &'static str> {
+        let (place, literal) = (self.rules.len(), rule.from.literal());
+        if place == RULES_MAX || (literal.is_none() && self.patterns.len() == PATTERNS_MAX) {
+            return Err("a site has at most 10,000 rules, 500 of them with a domain, a `*` or a placeholder");
         }
-        Ok(all)
+        match literal {
+            Some(path) => {
+                for literals in &mut self.literals[..=usize::from(rule.is_forced)] {
+                    literals.entry(path.into()).or_insert(place);
+                }
+            }
+            None => self.patterns.push(place),
+        }
+        self.rules.push(rule);
+        Ok(())
     }
 
     /// The rule for a decoded path, and its target as a URL.
-    pub(crate) fn find(&self, path: &str, has_file: bool) -> Option<(&Rule, String)> {
+    pub(crate) fn find(
+        &self,
+        request: &SiteRequest<'_>,
+        path: &str,
+        has_file: bool,
+    ) -> Option<(&Rule, String)> {
         if self.rules.is_empty() {
             return None;
         }
@@ -68,7 +74,7 @@ impl Redirects {
             self.patterns.iter().copied().take_while(|place| literal.is_none_or(|literal| *place < literal));
         let mut rules =
             earlier.chain(literal).map(|place| &self.rules[place]).filter(|rule| rule.is_forced || !has_file);
-        rules.find_map(|rule| Some((rule, rule.target(&rule.from.captures(path)?)?)))
+        rules.find_map(|rule| Some((rule, rule.target(&rule.from.captures(request, path)?)?)))
     }
 }
 

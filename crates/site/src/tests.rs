@@ -24,22 +24,31 @@ fn site(files: &[&str], is_spa: bool) -> Result<Site, SiteError> {
     Site::new(&list(files), is_spa, read)
 }
 
+fn get<'a>(path: &'a str, headers: &'a HeaderMap) -> SiteRequest<'a> {
+    SiteRequest { path, query: None, headers, is_secure: true }
+}
+
 /// Checks lines of `TARGET STATUS FILE-OR-LOCATION`.
 fn check(site: &Site, earlier: &[Assets], cases: &str) {
     for case in cases.lines().map(str::trim).filter(|case| !case.is_empty()) {
         let [target, status, expected] = case.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("{case}")
         };
-        let (path, query) =
-            target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-        let is_expected =
-            match site.resolve(SiteRequest { path, query, headers: &HeaderMap::new() }, earlier.iter()) {
-                Resolution::File(found, file) => {
-                    found.as_str() == status && file.digest == Digest::of(expected.as_bytes())
-                }
-                Resolution::Redirect(found, location) => found.as_str() == status && location == expected,
-                Resolution::NotFound => (status, expected) == ("404", "-"),
-            };
+        let uri: http::Uri = target.parse().unwrap();
+        let host = uri.authority().map(|host| (http::header::HOST, host.as_str().parse().unwrap()));
+        let headers = HeaderMap::from_iter(host);
+        let request = SiteRequest {
+            query: uri.query(),
+            is_secure: uri.scheme_str() == Some("https"),
+            ..get(uri.path(), &headers)
+        };
+        let is_expected = match site.resolve(request, earlier.iter()) {
+            Resolution::File(found, file) => {
+                found.as_str() == status && file.digest == Digest::of(expected.as_bytes())
+            }
+            Resolution::Redirect(found, location) => found.as_str() == status && location == expected,
+            Resolution::NotFound => (status, expected) == ("404", "-"),
+        };
         assert!(is_expected, "{case}");
     }
 }
@@ -74,6 +83,8 @@ fn urls_are_clean_and_hidden_files_stay_hidden() {
         /a%20b/%C3%BC.txt 200 a b/ü.txt
         /assets%2Fa.js 404 -
         /%FF 404 -
+        //assets/a.js?v=1 307 ../../assets/a.js?v=1
+        /docs// 307 ../../docs/
         /assets/ 404 -
         /.env 404 -
         /a/.git/config 404 -
@@ -94,6 +105,9 @@ fn a_single_page_app_has_every_route_and_its_earlier_scripts() {
         &[earlier],
         "
         /orders/7 200 index.html
+        /package/@scope%2Fname 200 index.html
+        /view/https://example.com/a 200 index.html
+        //new.js 307 ../new.js
         /missing.js 404 -
         /.env 404 -
         /old.js 200 old.js
@@ -103,14 +117,20 @@ fn a_single_page_app_has_every_route_and_its_earlier_scripts() {
     ",
     );
     let headers = HeaderMap::from_iter([(http::header::ACCEPT, "text/html,*/*".parse().unwrap())]);
-    let page = current.resolve(SiteRequest { path: "/users/a.b", query: None, headers: &headers }, [].iter());
-    assert!(matches!(page, Resolution::File(http::StatusCode::OK, _)));
+    for path in ["/users/a.b", "/files/.github"] {
+        assert!(matches!(
+            current.resolve(get(path, &headers), [].iter()),
+            Resolution::File(http::StatusCode::OK, _)
+        ));
+    }
     assert!(matches!(site(&["a.html"], true), Err(SiteError::NoIndex)));
 }
 
 #[test]
 fn the_first_redirect_applies_and_files_win_unless_it_is_forced() {
     let rules = "_redirects=\u{feff}# moved\r
+        https://old.example/* https://new.example/:splat 301!
+        http://:shop.new.example /shops/:shop 302!
         /old /new\r
         /blog/:year/:slug /posts/:slug?year=:year 302  # a comment
         /blog/2020/first /never
@@ -137,6 +157,11 @@ fn the_first_redirect_applies_and_files_win_unless_it_is_forced() {
         /%C3%BC 301 /%C3%B6
         /gone 410 404.html
         /app/orders/7 200 index.html
+        /app/a%2Fb 200 index.html
+        https://OLD.example:8443/kept 301 https://new.example/kept
+        https://old.example.org/kept 200 kept.html
+        http://a.new.example/ 302 /shops/a
+        https://a.new.example/ 200 index.html
         /app/a.js 200 app/a.js
         /application 404 404.html
     ",
@@ -151,7 +176,9 @@ fn a_rule_that_would_have_no_effect_is_refused_with_its_line() {
         ("_redirects=/api/* https://api.example/:splat 200", "can't proxy"),
         ("_redirects=/ /de 302 Language=de", "conditions"),
         ("_redirects=/store id=:id /b", "conditions"),
-        ("_redirects=https://old.example/* /:splat", "`[[host]]`"),
+        ("_redirects=https://*.example/* /:splat", "expected a domain"),
+        ("_redirects=/a /b 1\n/a\n/c /d 2", "451. _redirects:2: expected"),
+        ("_redirects=/a /b 1\n/a\n/c /d 2", "_redirects:1, 3: the status"),
         ("_redirects=/*/* /a", "one `*`"),
         ("_headers=X-A: b", "_headers:1: a path"),
         ("_headers=/*\n  Content-Length: 1", "only the edge"),
@@ -165,17 +192,18 @@ fn a_rule_that_would_have_no_effect_is_refused_with_its_line() {
 
 #[test]
 fn headers_replace_defaults_and_join_each_other() {
-    let rules = "_headers=/*\n  X-A: 1\n  X-Frame-Options: DENY\n/assets/*.js\n  Cache-Control: immutable\n  X-A: 2\n  ! X-Frame-Options";
+    let rules = "_headers=/*\n  X-A: 1\n  X-Frame-Options: DENY\n*.js\n  Cache-Control: immutable\n  X-A: 2\n  ! X-Frame-Options";
     let site = site(&["index.html", rules], false).unwrap();
     let fields = |path| {
         let mut fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, "no-cache".parse().unwrap())]);
-        site.apply_headers(path, &mut fields);
+        site.apply_headers(get(path, &HeaderMap::new()), &mut fields);
         let mut lines: Vec<String> =
             fields.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap())).collect();
         lines.sort();
         lines.join(" ")
     };
     assert_eq!(fields("/"), "cache-control=no-cache x-a=1 x-frame-options=DENY");
+    assert_eq!(fields("/a%2Fb"), fields("/"));
     assert_eq!(fields("/assets/b/c.js"), "cache-control=immutable x-a=1 x-a=2");
 }
 
@@ -218,4 +246,25 @@ fn only_the_folder_s_visible_files_are_published() {
         (vec!["_headers".to_owned(), "a".to_owned()], vec!["c".to_owned()])
     );
     assert!(matches!(published(&all, "none"), Err(SiteError::Empty)));
+}
+
+#[test]
+fn links_within_the_site_become_copies() {
+    let paths =
+        |links: &[(&str, &str)]| {
+            let mut entries = list(&["www/2.0/a", "www/2.0/.env", "www/2.0-rc/b", "key"]).entries().to_vec();
+            entries.extend(links.iter().map(|(path, target)| Entry::Link {
+                path: format!("www/{path}"),
+                target: (*target).to_owned(),
+            }));
+            let site = published(&List::new(entries).unwrap(), "www").ok()?;
+            Some(Vec::from_iter(site.entries().iter().map(Entry::path)).join(" "))
+        };
+    assert_eq!(
+        paths(&[("latest", "2.0"), ("2.0/c", "../latest/a")]).unwrap(),
+        "2.0-rc/b 2.0/a 2.0/c latest/a latest/c"
+    );
+    for link in [("a", "../key"), ("a", "2.0/.env"), ("a", ".."), ("a", "."), ("2.0/again", ".")] {
+        assert_eq!(paths(&[link]), None, "{link:?}");
+    }
 }

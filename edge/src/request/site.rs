@@ -40,20 +40,21 @@ impl ClientRequests {
     pub(super) fn site_fast_path(
         &self,
         slot: &SiteSlot,
-        request: &Request<Body>,
+        exchange: &Exchange,
         routed: &RouteTarget,
         context: &mut RequestContext,
     ) -> Option<Response<Body>> {
         let (served, now_ms) = (slot.served.load(), unix_ms());
         let served = served.as_deref()?;
-        let (status, response) = match resolve(served, request, now_ms) {
+        let (request, target) = (&exchange.request, site_request(&exchange.request, exchange));
+        let (status, response) = match resolve(served, request.method(), target, now_ms) {
             Break(response) => (StatusCode::OK, response),
             Continue((status, file)) => {
                 let none = HeaderMap::new();
                 let view = RequestView {
                     method: request.method(),
                     headers: if status == StatusCode::OK { request.headers() } else { &none },
-                    accepted: AcceptedCodings::of(request.headers()),
+                    accepted: accepted_codings(served, target),
                     rule: None,
                     is_edge: false,
                     now_ms,
@@ -67,7 +68,7 @@ impl ClientRequests {
                 (status, hit.response)
             }
         };
-        Some(finish(response, status, served, request.uri().path(), routed))
+        Some(finish(response, status, served, target, routed))
     }
 
     /// Responds from the disk, through the cache if the file is small.
@@ -85,9 +86,9 @@ impl ClientRequests {
         let request = Request::from_parts(head, body);
         let served = tokio::time::timeout(LOAD_WAIT, slot.loaded()).await.ok().flatten();
         let served = served.ok_or(edge_reply(Reason::SiteUnavailable))?;
-        let path = request.uri().path();
-        let (status, file) = match resolve(&served, &request, unix_ms()) {
-            Break(response) => return Ok(finish(response, StatusCode::OK, &served, path, routed)),
+        let target = site_request(&request, exchange);
+        let (status, file) = match resolve(&served, request.method(), target, unix_ms()) {
+            Break(response) => return Ok(finish(response, StatusCode::OK, &served, target, routed)),
             Continue(found) => found,
         };
         // Cookies, credentials and cache directives make no difference to a file.
@@ -103,9 +104,13 @@ impl ClientRequests {
             None => origin.fetch(head).await?.response,
             Some(cache) => {
                 let (app, nowhere) = (Arc::clone(&routed.cluster.app), Arc::<str>::default());
-                let resource =
-                    Resource { app, host: Arc::clone(&nowhere), authority: nowhere, target: path.into() };
-                let accepted = AcceptedCodings::of(request.headers());
+                let resource = Resource {
+                    app,
+                    host: Arc::clone(&nowhere),
+                    authority: nowhere,
+                    target: target.path.into(),
+                };
+                let accepted = accepted_codings(&served, target);
                 let wanted = CacheRequest {
                     head,
                     resource,
@@ -120,14 +125,29 @@ impl ClientRequests {
             }
         };
         response.headers_mut().remove(CDN_CACHE_CONTROL);
-        Ok(finish(response, status, &served, path, routed))
+        Ok(finish(response, status, &served, target, routed))
+    }
+}
+
+fn site_request<'a>(request: &'a Request<Body>, exchange: &Exchange) -> SiteRequest<'a> {
+    let (uri, is_secure) = (request.uri(), exchange.connection.tls.is_some());
+    SiteRequest { path: uri.path(), query: uri.query(), headers: request.headers(), is_secure }
+}
+
+/// A file that is compressed already must not be compressed again.
+fn accepted_codings(served: &ServedSite, request: SiteRequest<'_>) -> AcceptedCodings {
+    if served.site.sets_coding(request) {
+        AcceptedCodings::NONE
+    } else {
+        AcceptedCodings::of(request.headers)
     }
 }
 
 /// Finds the request's file and its status, or else makes the response.
 fn resolve<'a>(
     served: &'a ServedSite,
-    request: &Request<Body>,
+    method: &Method,
+    request: SiteRequest<'_>,
     now_ms: u64,
 ) -> ControlFlow<Response<Body>, (StatusCode, &'a SiteFile)> {
     let reply = |status, name, value, text: &'static str| {
@@ -136,7 +156,7 @@ fn resolve<'a>(
         response.headers_mut().insert::<HeaderName>(name, value);
         Break(response)
     };
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+    if !matches!(*method, Method::GET | Method::HEAD) {
         return reply(
             StatusCode::METHOD_NOT_ALLOWED,
             header::ALLOW,
@@ -144,8 +164,7 @@ fn resolve<'a>(
             "",
         );
     }
-    let (uri, headers) = (request.uri(), request.headers());
-    match served.resolve(SiteRequest { path: uri.path(), query: uri.query(), headers }, now_ms) {
+    match served.resolve(request, now_ms) {
         Resolution::File(status, file) => Continue((status, file)),
         Resolution::Redirect(status, location) => reply(status, header::LOCATION, location, ""),
         Resolution::NotFound => {
@@ -169,7 +188,7 @@ fn finish(
     mut response: Response<Body>,
     status: StatusCode,
     served: &ServedSite,
-    path: &str,
+    request: SiteRequest<'_>,
     routed: &RouteTarget,
 ) -> Response<Body> {
     CheckedFields::expand(&mut response);
@@ -180,11 +199,15 @@ fn finish(
     let is_error = response.status().is_client_error();
     let fields = response.headers_mut();
     set_common_fields(fields);
-    served.site.apply_headers(path, fields);
+    served.site.apply_headers(request, fields);
     app_rules::set_browser_ttl(fields, routed.rule.as_deref());
     if is_error {
         // A rule for `/assets/*` must not make a browser remember for a year that one was missing.
         fields.insert(header::CACHE_CONTROL, REVALIDATE);
+        // Nor does the error page have the missing file's coding.
+        if served.site.sets_coding(request) {
+            fields.remove(header::CONTENT_ENCODING);
+        }
     }
     response
 }

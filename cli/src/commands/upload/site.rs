@@ -56,8 +56,11 @@ pub(super) fn bundle(top: &Path, site: &str, ignored: IgnoredFiles) -> Result<Pa
             });
         }
         if ignored == IgnoredFiles::LeftOut {
-            let kept = list.entries().iter().filter(|entry| !files.contains(entry.path()));
-            list = List::new(kept.cloned().collect()).map_err(atoll_site::SiteError::from)?;
+            // They go before links are followed, so that none publishes them under another name.
+            let prefix = prefix_of(site);
+            let is_ignored = |path: &str| path.strip_prefix(&prefix).is_some_and(|path| files.contains(path));
+            let sources = without(&packed.list, is_ignored)?;
+            list = without(&atoll_site::published(&sources, site)?, |path| files.contains(path))?;
         }
     }
     if let Some(names) = names(list.entries().iter().map(Entry::path).filter(|path| path.ends_with(".php"))) {
@@ -66,9 +69,17 @@ pub(super) fn bundle(top: &Path, site: &str, ignored: IgnoredFiles) -> Result<Pa
     Ok(PackedBundle { list, ..packed })
 }
 
+fn prefix_of(site: &str) -> String {
+    if site == "." { String::new() } else { format!("{site}/") }
+}
+
+fn without(list: &List, is_dropped: impl Fn(&str) -> bool) -> Result<List, atoll_site::SiteError> {
+    Ok(List::new(list.entries().iter().filter(|entry| !is_dropped(entry.path())).cloned().collect())?)
+}
+
 /// The site's files that git ignores. None if it ignores the site's start page or all of it: that folder is generated.
 fn ignored_sources(top: &Path, site: &str, list: &List) -> Result<BTreeSet<String>, PackError> {
-    let prefix = if site == "." { String::new() } else { format!("{site}/") };
+    let prefix = prefix_of(site);
     let paths = Vec::from_iter(list.entries().iter().map(|entry| format!("{prefix}{}", entry.path())));
     let ignored = ignored_by_git(top, &checkout::rules(top, top), paths.iter().map(String::as_str))?;
     let ignored = BTreeSet::from_iter(ignored.iter().map(|path| path[prefix.len()..].to_owned()));
@@ -91,6 +102,22 @@ mod tests {
     use super::IgnoredFiles::{Committed, LeftOut, Published};
     use super::*;
     use std::fs;
+
+    #[test]
+    #[cfg(unix)]
+    fn a_link_publishes_no_ignored_file() {
+        let top = tempfile::tempdir().unwrap();
+        fs::create_dir(top.path().join("v2")).unwrap();
+        for (path, text) in [("v2/index.html", ""), ("v2/key.pem", ""), (".gitignore", "/v2/key.pem")] {
+            fs::write(top.path().join(path), text).unwrap();
+        }
+        std::os::unix::fs::symlink("v2", top.path().join("latest")).unwrap();
+        let list = bundle(top.path(), ".", LeftOut).unwrap().list;
+        assert_eq!(
+            Vec::from_iter(list.entries().iter().map(Entry::path)),
+            ["latest/index.html", "v2/index.html"]
+        );
+    }
 
     #[test]
     fn ignored_files_are_published_only_from_a_generated_folder() {

@@ -43,6 +43,11 @@ impl<'a> Tree<'a> {
         self.entry(&found).filter(|entry| matches!(entry, Entry::File { .. }))
     }
 
+    /// Returns the path of the file or folder to which `path` leads.
+    pub(super) fn canonical(&self, path: &str) -> Option<String> {
+        self.resolve("", path, &mut 0).ok()
+    }
+
     /// Checks that every link leads to something in the tree, and never leaves the tree on its way.
     pub(super) fn check_links(&self) -> Result<(), ListError> {
         let mut steps = 0;

@@ -76,11 +76,16 @@ fn edges_serve_a_site_without_instances() {
         ("cold/a.txt", "cold"),
         ("cold/b.txt", "damaged"),
         (".env", "SECRET=1"),
-        ("_redirects", "/old/* /docs/:splat 302"),
-        ("_headers", "/assets/*\n  Cache-Control: max-age=31536000, immutable"),
+        ("_redirects", "/old/* /docs/:splat 302\nhttps://site.localhost/own /docs/"),
+        ("packed/one.js", &"let a = 1;\n".repeat(500)),
+        (
+            "_headers",
+            "/assets/*\n  Cache-Control: max-age=31536000, immutable\n/packed/*\n  Content-Encoding: gzip",
+        ),
     ] {
         site.write(path, text);
     }
+    std::os::unix::fs::symlink("docs", site.folder.join("dist/latest")).unwrap();
     site.write("video.mp4", video());
     site.platform.deploy(&site.folder);
     assert!(site.platform.instances("site").is_empty());
@@ -104,7 +109,9 @@ fn files_are_served_as_by_a_web_server(site: &Site) {
     {
         assert_eq!(site.get(path), (status, text.to_owned()), "{path}");
     }
-    assert_eq!(site.ask(0, "/old/", &["-L"]).text(), "docs");
+    for path in ["/old/", "/own", "//docs//", "/latest/"] {
+        assert_eq!(site.ask(0, path, &["-L"]).text(), "docs", "{path}");
+    }
     assert_eq!(site.ask(0, "/", &["-d", "a"]).status, 405);
     let missing = site.ask(0, "/assets/none.js", &["-H", "range: bytes=0-1"]);
     assert_eq!(
@@ -120,6 +127,10 @@ fn files_are_served_as_by_a_web_server(site: &Site) {
         assert!(answer.body == script.body && answer.header("age").is_none(), "{answer:?}");
         answer.header("content-encoding").is_some()
     });
+    // The cache now has a compressed copy of this content.
+    let packed = site.ask(0, "/packed/one.js", &["-H", "accept-encoding: gzip, br, zstd"]);
+    assert!(packed.body == script.body && packed.header("content-encoding") == Some("gzip"), "{packed:?}");
+    assert_eq!(site.ask(0, "/packed/none.js", &["--compressed"]).text(), "lost");
     // One is in the cache, and the other too large for it.
     for (path, whole) in [("/assets/one.js", script.body.clone()), ("/video.mp4", video())] {
         let answer = site.ask(0, path, &[]);
