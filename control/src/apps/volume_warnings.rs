@@ -246,7 +246,7 @@ fn dropped_volumes(set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
     (!dropped.is_empty()).then(|| {
         format!(
             "`{}` no longer gets the data of its {} {}, which stays in {} on {}; a volume with another name starts \
-             empty",
+             empty, so keep its `name` in the manifest to keep the data",
             set.cluster.service,
             if dropped.len() == 1 { "volume" } else { "volumes" },
             dropped.join(" and "),

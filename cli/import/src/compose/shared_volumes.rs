@@ -111,7 +111,11 @@ fn refuse_unshared(drafts: &[Draft], deployed: Option<&DeployedApp>, notes: &mut
             "`{first}` and `{second}` have their data in volumes of their own, and a service can mount those of only \
              one: add a service for each"
         ),
-        _ => "use named volumes, and let one service without replicas mount every volume of those that share any, each once"
+        [owner] => format!(
+            "use named volumes, and let `{owner}`, which has the data, run without replicas and mount every volume of \
+             the services that share any, each once"
+        ),
+        [] => "use named volumes, and let one service without replicas mount every volume of those that share any, each once"
             .to_owned(),
     };
     for (_, line, key) in refused {

@@ -199,7 +199,9 @@ pub(super) fn mount(
         _ if !is_within(source, ".") || FileMount::source_fault(source).is_some() => {
             Some("only what is below this file's folder can be uploaded: move it there")
         }
-        PathKind::Missing => Some("it does not exist: create it"),
+        PathKind::Missing => {
+            Some("it does not exist: create it, or use a named volume for files that a service writes")
+        }
         _ => is_taken.then_some("nothing can be mounted at that path"),
     };
     if let Some(fault) = fault {
