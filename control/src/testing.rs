@@ -243,7 +243,7 @@ pub(crate) fn node(name: &str, region: &str, role: Role) -> (NodeName, NodeSeen)
         alive: true,
         facts: NodeFacts {
             applied_version: u64::MAX,
-            features: vec![Feature::VOLUME_SIZES.0.to_owned()],
+            features: [Feature::VOLUME_SIZES.0, "network-identity"].map(str::to_owned).into(),
             ..NodeFacts::default()
         },
         written_ms: 1,
