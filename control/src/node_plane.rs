@@ -49,6 +49,7 @@ pub(crate) async fn serve(
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .concurrency_limit_per_connection(256)
         .max_concurrent_streams(256)
+        .max_frame_size(atoll_streams::BULK_FRAME)
         .initial_stream_window_size(atoll_streams::BULK_WINDOW)
         .initial_connection_window_size(2 * atoll_streams::BULK_WINDOW)
         .add_service(NodePlaneServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX))

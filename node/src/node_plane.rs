@@ -78,6 +78,7 @@ fn lazy(connector: Connector) -> Channel {
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true)
+        .max_frame_size(atoll_streams::BULK_FRAME)
         .initial_stream_window_size(atoll_streams::BULK_WINDOW)
         .initial_connection_window_size(2 * atoll_streams::BULK_WINDOW)
         .connect_with_connector_lazy(connector)

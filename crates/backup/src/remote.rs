@@ -20,6 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const PIECE: usize = 128 * 1024;
+const RESERVED_BYTES_MAX: u32 = 64 << 20;
 const PIECES_MAX: usize = 4;
 /// How often an action is tried. The waits between grow from one second to half a minute.
 const TRIES: u32 = 6;
@@ -114,6 +115,7 @@ impl RemoteRepository {
         let range = is_part.then(|| {
             format!("bytes={}-{}", action.offset, u64::from(action.offset) + u64::from(action.length) - 1)
         });
+        let expected_bytes = if is_part { action.length.min(RESERVED_BYTES_MAX) as usize } else { 0 };
         let first = RepositoryRequest { what: Some(repository_request::What::Action(action)) };
         let ended = || Status::unavailable("the connection to control has ended");
         sender.send(first).await.map_err(|_| ended())?;
@@ -126,7 +128,11 @@ impl RemoteRepository {
                 Some(What::Files(list)) => {
                     returned.files.extend(list.files.into_iter().map(|file| (file.id, file.size)));
                 }
-                Some(What::Data(data)) => returned.data.extend_from_slice(&data),
+                Some(What::Data(data)) => {
+                    // A buffer that grows is copied each time.
+                    returned.data.reserve(expected_bytes.saturating_sub(returned.data.len()));
+                    returned.data.extend_from_slice(&data);
+                }
                 Some(What::Elsewhere(signed)) => {
                     let data = self.elsewhere(signed, range, content).await?;
                     return Ok(ActionResult { data: data.into(), ..returned });

@@ -10,7 +10,7 @@ mod open;
 pub mod websocket;
 
 pub use frame::{Channel, CommandExit, Frame, FrameError, WindowSize};
-pub use link::{BULK_WINDOW, LinkClosed, LinkReceiver, LinkSender, WINDOW, link};
+pub use link::{BULK_FRAME, BULK_WINDOW, LinkClosed, LinkReceiver, LinkSender, WINDOW, link};
 pub use open::{Request, StreamInfo, Target, Terminal};
 
 /// Maximum size of a frame, with its first byte.

@@ -16,6 +16,8 @@ use tokio::task::JoinHandle;
 pub const WINDOW: usize = 512 * 1024;
 /// The window for bulk data: more than the 6 MiB up to which Linux grows that of TCP.
 pub const BULK_WINDOW: u32 = 8 << 20;
+/// The largest HTTP/2 frame for bulk data. With the default of 16 KiB, each message would be cut up and joined again.
+pub const BULK_FRAME: u32 = 256 << 10;
 /// Credit is given back in parts of this size, because each is a message.
 const CREDIT: usize = WINDOW / 4;
 /// Added to the size of each frame: memory that even an empty one uses.
