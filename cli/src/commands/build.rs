@@ -69,8 +69,13 @@ pub(super) fn build(manifest: &Manifest, service: &ServiceName, build: &Build) -
         .fix("install podman, or build the image elsewhere and name it with `image`")
     })?;
     let mut arguments = arguments(build, &id_file, &file, &context);
+    // Podman's cache also misses a changed argument, in every step but `RUN`.
+    let is_cached_wrongly = |text: &str| {
+        let mut keywords = text.lines().filter_map(|line| line.split_whitespace().next());
+        has_bind_mount(text) || keywords.any(|keyword| keyword.eq_ignore_ascii_case("ARG"))
+    };
     if engine == "podman"
-        && std::fs::read(&file).is_ok_and(|bytes| has_bind_mount(&String::from_utf8_lossy(&bytes)))
+        && std::fs::read(&file).is_ok_and(|bytes| is_cached_wrongly(&String::from_utf8_lossy(&bytes)))
     {
         arguments.insert(1, "--no-cache".into());
     }

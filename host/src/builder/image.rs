@@ -29,7 +29,7 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
     let [id_file, dockerfile] = ["image-id", DOCKERFILE].map(|name| Path::new(RUN_FOLDER).join(name));
     let original = atoll_process::text::decode_lossy(fs::read(task.source.join(DOCKERFILE))?)
         .map_err(|error| io::Error::other(format!("the Dockerfile's {error}")))?;
-    let text = lowering::lower(&original, program.dialect(task)?, &task.job)?;
+    let text = lowering::lower(&original, program.dialect(task)?, &task.job, &task.order.recipe.args)?;
     fs::write(&dockerfile, &text)?;
     announce(format_args!("building the image"));
     let mut build = program.command(task);

@@ -1,6 +1,7 @@
 //! Expresses BuildKit's syntax in that of the host's builder, where the result is the same, and refuses the rest by name.
 
 use super::dockerfile::{self, Instruction, unquoted, words};
+use atoll_bundle::Digest;
 use atoll_model::build::has_bind_mount;
 use atoll_model::variable::is_variable;
 use std::collections::BTreeMap;
@@ -37,7 +38,13 @@ pub(super) struct UnsupportedSyntax {
 type Lowered<T> = Result<T, (&'static str, &'static str)>;
 
 /// Returns the Dockerfile for the builder. Instructions that need no change keep their text.
-pub(super) fn lower(text: &str, dialect: Dialect, job: &str) -> Result<String, UnsupportedSyntax> {
+pub(super) fn lower(
+    text: &str,
+    dialect: Dialect,
+    job: &str,
+    arguments: &BTreeMap<String, String>,
+) -> Result<String, UnsupportedSyntax> {
+    let (mut declarations, mut is_in_stage) = (Digest::of(b""), false);
     let (mut output, mut stages) = (String::new(), Stages::default());
     for original in dockerfile::parse(text) {
         let mut instruction = original.clone();
@@ -58,6 +65,16 @@ pub(super) fn lower(text: &str, dialect: Dialect, job: &str) -> Result<String, U
         } else {
             let flags: String = instruction.flags.iter().flat_map(|flag| [flag, " "]).collect();
             output += &format!("{} {flags}{}", instruction.keyword, instruction.text_after_flags());
+        }
+        is_in_stage |= original.keyword == "FROM";
+        // Both builders leave an argument's value out of the cache key of every step but `RUN`. Its name is in the key.
+        if original.keyword == "ARG" {
+            let values = words(&original.arguments).map(|word| arguments.get(word.split('=').next()?));
+            let inputs = serde_json::json!([declarations, original.arguments, Vec::from_iter(values)]);
+            declarations = Digest::of(inputs.to_string().as_bytes());
+            if is_in_stage {
+                output += &format!("\nARG ATOLL_ARGUMENTS_{:.16}=1\n", declarations.to_string());
+            }
         }
     }
     Ok(output)
@@ -299,10 +316,29 @@ mod tests {
             ("RUN --network=host make", "RUN make"),
             ("RUN <<E\nCOPY --link a b\nE", "RUN <<E\nCOPY --link a b\nE"),
         ] {
-            assert_eq!(lower(text, Dialect::Buildah, "1").unwrap().trim_end(), expected);
+            assert_eq!(lower(text, Dialect::Buildah, "1", &BTreeMap::new()).unwrap().trim_end(), expected);
         }
         let stages = "FROM a AS Base\nWORKDIR /app\nFROM b\nFROM base\nWORKDIR src\nRUN --mount=dst=x make";
-        assert!(lower(stages, OLD, "1").unwrap().ends_with("RUN --mount=\"target=/app/src/x\" make\n"));
+        assert!(
+            lower(stages, OLD, "1", &BTreeMap::new())
+                .unwrap()
+                .ends_with("RUN --mount=\"target=/app/src/x\" make\n")
+        );
+    }
+
+    #[test]
+    fn the_value_of_an_argument_is_in_the_cache_key() {
+        let key = |global: &str, arguments: &[(&str, &str)]| {
+            let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let text = format!("ARG V={global}\nFROM a\nARG V");
+            lower(&text, Dialect::Buildah, "1", &arguments.collect()).unwrap().replace(&text, "")
+        };
+        let plain = key("1", &[]);
+        assert!(
+            plain.starts_with("\nARG ATOLL_ARGUMENTS_") && plain == key("1", &[("OTHER", "a")]),
+            "{plain}"
+        );
+        assert!(plain != key("2", &[]) && plain != key("1", &[("V", "2")]));
     }
 
     #[test]
@@ -315,7 +351,8 @@ mod tests {
             ("RUN --security=insecure make", "--security"),
             ("RUN --mount=type=secret,id=a,env=A [\"make\"]", "shell form"),
         ] {
-            let error = lower(&format!("FROM a\n{text}"), OLD, "1").unwrap_err().to_string();
+            let error =
+                lower(&format!("FROM a\n{text}"), OLD, "1", &BTreeMap::new()).unwrap_err().to_string();
             assert!(error.starts_with("line 2 ") && error.contains(name), "{error}");
         }
     }
@@ -323,7 +360,7 @@ mod tests {
     #[test]
     fn a_shell_reads_an_inlined_heredoc_as_it_was_written() {
         let body = "it's $HOME \\n 100% \\c <1 \"é\"\n\n";
-        let line = lower(&format!("RUN cat <<'E' && exit 7\n{body}E\n"), OLD, "1").unwrap();
+        let line = lower(&format!("RUN cat <<'E' && exit 7\n{body}E\n"), OLD, "1", &BTreeMap::new()).unwrap();
         let output = std::process::Command::new("sh").args(["-c", &line["RUN ".len()..]]).output().unwrap();
         assert_eq!(
             (line.lines().count(), &output.stdout[..], output.status.code()),
