@@ -57,7 +57,7 @@ pub(crate) fn accept(
     }
     let effects: Vec<_> = app.services.iter().map(|service| effect_on(change, org, app, service)).collect();
     let unreachable = unreachable_services(change, org, app);
-    let (mut restart_before, mut commands) = (BTreeMap::new(), BTreeMap::new());
+    let (mut restart_before, mut commands, mut warnings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for ((name, spec), (effect, same)) in app.services.iter().zip(effects) {
         let service = changes.entry(name.clone()).or_insert(ServiceChange { from: None, to: None });
         let under_way = released_spec(change, org, app, name);
@@ -76,19 +76,30 @@ pub(crate) fn accept(
             }
         };
         let is_new = service.to != service.from && matches!(effect, Effect::Create | Effect::Replace);
-        if is_new && !spec.release_command.is_empty() {
-            commands.extend(service.to.clone().map(|revision| (name.clone(), revision)));
+        let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
+        let previous = service.from.as_ref().and_then(|id| change.get::<Revision>(RevisionKey(&cluster, id)));
+        let has_new_command = service.to != service.from
+            && previous.is_some_and(|previous| previous.spec.release_command != spec.release_command);
+        if !spec.release_command.is_empty() {
+            // COMPAT(3a0bc0ae): before `manifest = 2`, a changed command waits for the next new instances.
+            if is_new || (has_new_command && spec.network_identity) {
+                commands.extend(service.to.clone().map(|revision| (name.clone(), revision)));
+            } else if has_new_command {
+                warnings.push(format!(
+                    "the new release command of `{name}` does not run until a deploy gives it new instances; \
+                     `manifest = 2` runs it at once"
+                ));
+            }
         }
         if let Effect::Restart(_) = effect {
-            let cluster = format!("{org}/{}/{name}", app.app);
-            restart_before.insert(name.clone(), restart(change, context, &cluster)?);
+            restart_before.insert(name.clone(), restart(change, context, &cluster.to_string())?);
         }
     }
     let is_changed = changes.values().any(|service| service.from != service.to);
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
     let before = before.map(|before| return_to(change, before, proven)).transpose()?;
     let (hosts, hosts_after_release) = staged_hosts(change, org, app)?;
-    let warnings = Vec::from_iter(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
+    warnings.extend(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
         needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),
