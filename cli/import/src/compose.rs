@@ -8,6 +8,7 @@ mod build;
 mod commands;
 mod dotenv;
 mod health;
+mod image_volumes;
 mod images;
 mod keys;
 mod merge;
@@ -17,6 +18,7 @@ mod project;
 mod release;
 mod resources;
 mod secret_files;
+mod secret_names;
 mod secret_table;
 mod secrets;
 mod service;
@@ -62,6 +64,8 @@ struct Draft {
     networks: BTreeSet<String>,
     /// The text of the files that it mounts.
     mounted_text: String,
+    /// The paths of its `tmpfs` mounts.
+    tmpfs: Vec<String>,
 }
 
 impl Draft {
@@ -85,7 +89,20 @@ pub(crate) fn read(
     folder: &dyn SourceFolder,
     notes: &mut Notes,
 ) -> Result<App, ImportError> {
-    let mut project = Project::new(options, folder);
+    // One use shows that a variable is secret, and the others must know that when they are filled in.
+    let (mut trial, mut project) = (Project::new(options, folder), Project::new(options, folder));
+    if read_project(text, options, &mut trial, &mut Notes::default()).is_ok() {
+        project.variables.secrets.secret_variables = trial.variables.secrets.secret_variables;
+    }
+    read_project(text, options, &mut project, notes)
+}
+
+fn read_project(
+    text: &str,
+    options: &Options<'_>,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<App, ImportError> {
     let mut root = project.load(text, options.file, notes)?;
     let Some(services) = root.remove("services").filter(|services| !services.entries().is_empty()) else {
         return Err(ImportError::new(1, "this is no compose file: it has no `services` with names"));
@@ -96,19 +113,23 @@ pub(crate) fn read(
     project.read_definitions(&mut root, notes)?;
     root.finish_except("x-", keys::TOP, notes);
 
-    let mut drafts = read_services(&services, ServiceNames::new(&name), &mut project, notes)?;
+    let mut drafts = read_services(&services, ServiceNames::new(&name), project, notes)?;
     note_name_collisions(&drafts, &name, project.deployed, notes);
     build::share(&mut drafts);
     secrets::hide(&mut drafts, &mut project.variables.secrets);
+    let nothing = DeployedApp::default();
+    let deployed = project.deployed.filter(|app| app.has_revisions).unwrap_or(&nothing);
+    secret_names::settle(&drafts, &mut project.variables.secrets, deployed);
     addresses::settle(&mut drafts, notes);
     shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {
+        image_volumes::settle(draft, notes);
         commands::finish(draft, &project.variables.secrets, notes);
     }
     let start_first = order::start_first(&drafts, notes);
     release::convert(&mut drafts, notes);
     order::add_calls(&mut drafts, notes);
-    let secrets = secrets::finish(&mut drafts, &project, &name, notes);
+    let secrets = secrets::finish(&mut drafts, project, &name, notes);
     Ok(App {
         name: Some(LocatedText { text: name.to_string(), line: 1 }),
         services: drafts.into_iter().map(|draft| draft.service).collect(),

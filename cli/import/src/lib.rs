@@ -64,8 +64,12 @@ pub struct Options<'a> {
 /// What the platform has of the app already; nothing before its first deploy.
 #[derive(Debug, Clone, Default)]
 pub struct DeployedApp {
+    /// Whether it is deployed. Its secrets and its volumes can exist without that.
+    pub has_revisions: bool,
     /// The names of its own secrets.
     pub secrets: BTreeSet<String>,
+    /// The services that use each of those, if any do.
+    pub secret_users: BTreeMap<String, BTreeSet<String>>,
     /// Each volume, by its service and its path.
     pub volumes: BTreeMap<(String, String), DeployedVolume>,
     /// The services that have volumes of their own.
@@ -83,12 +87,17 @@ pub struct DeployedVolume {
 
 /// The values of the secrets that a manifest names, as far as the source has them.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct SecretValues(pub BTreeMap<String, String>);
+pub struct SecretValues {
+    /// The values by the secrets' names.
+    pub values: BTreeMap<String, String>,
+    /// The secrets whose value has a default or a gap in the place of a variable, each with that variable.
+    pub unset_variables: BTreeMap<String, String>,
+}
 
 /// Keeps the values out of logs.
 impl std::fmt::Debug for SecretValues {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.values.keys()).finish()
     }
 }
 

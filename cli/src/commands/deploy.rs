@@ -58,8 +58,10 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
     let leave_data = args.leave_data.then(|| "leave_data=true".to_owned());
-    let query =
-        query(confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview));
+    let parameters =
+        confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview);
+    let check_query = query(parameters.clone().chain(["dry_run=true&strict=true".to_owned()]));
+    let query = query(parameters);
     compatibility::check(&api, &manifest).await?;
     let discards_data =
         warnings::note_before_change(&api, manifest.app.as_str(), service.as_ref().map(ServiceName::as_str))
@@ -72,15 +74,18 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await;
     let app = app.inspect_err(|failure| print_build_failure(&manifest, failure, global))?;
-    preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
-    removals::note(&api, &app, service.as_ref()).await;
-    let answer = watch::send(&api.naming(source), &app, &query)
-        .await
-        .map_err(|failure| in_file(&manifest, failure))
-        .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;
-    note_unseen_files(&app, &decode(&answer)?);
-    preview::note_data(&app, &decode(&answer)?, args.allow_egress);
-    wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
+    let deploy = async {
+        preparation.run(&api, &manifest, &app, &check_query).await?;
+        removals::note(&api, &app, service.as_ref()).await;
+        let answer = watch::send(&api.naming(source), &app, &query)
+            .await
+            .map_err(|failure| in_file(&manifest, failure))
+            .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;
+        note_unseen_files(&app, &decode(&answer)?);
+        preview::note_data(&app, &decode(&answer)?, args.allow_egress);
+        wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
+    };
+    deploy.await.inspect_err(|failure| preparation.note_failure(failure))
 }
 
 /// Gives programs the `cause` that any other failed deploy has. Before a deploy is sent, only builds have this status.

@@ -66,6 +66,9 @@ pub struct NewSecrets {
     #[serde(default = "yes")]
     #[schema(default = true)]
     pub restart: bool,
+    /// Those of them that may be created, but not changed. If one exists with another value, none is set.
+    #[serde(default)]
+    pub create_only: Vec<String>,
 }
 
 /// Keeps the values out of logs.

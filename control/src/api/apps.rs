@@ -1,5 +1,6 @@
 //! Apps: list, show, deploy and delete.
 
+mod admission;
 pub(super) mod backup_downloads;
 pub(super) mod backups;
 pub(super) mod builds;
@@ -55,6 +56,7 @@ use serde::Deserialize;
 #[serde(default)]
 pub(super) struct DeployOptions {
     dry_run: bool,
+    strict: bool,
     confirm: Option<usize>,
     leave_data: bool,
     service: Option<ServiceName>,
@@ -169,6 +171,8 @@ async fn pinned(
 /// Deploys an app, or returns the plan of that deploy
 #[utoipa::path(put, path = "/v1/apps/{app}",
     params(("app" = String, Path,), ("dry_run" = Option<bool>, Query, description = "only say what would change"),
+        ("strict" = Option<bool>, Query, description =
+            "with `dry_run`: also refuse what needs `confirm` or `leave_data`, or must wait for another deploy"),
         ("confirm" = Option<u64>, Query, description = "how many services may be removed"),
         ("leave_data" = Option<bool>, Query, description = "confirms that a service may go on without the data in its volumes"),
         ("service" = Option<String>, Query, description = "deploy this one; the others, and the domains, stay as they are"),
@@ -257,7 +261,7 @@ pub(super) async fn deploy(
     })?);
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
-        let org = caller.org.clone();
+        let (org, DeployOptions { strict, confirm, leave_data, .. }) = (caller.org.clone(), options.clone());
         let planned = api.store.change(move |change| {
             preconditions.check(|| entity_tag(change, &org, &app))?;
             let compiled = options.of(change, &context, &org, compiled)?;
@@ -272,6 +276,10 @@ pub(super) async fn deploy(
             Ok::<_, Problem>((plan, compiled))
         });
         let ((mut plan, compiled), _) = planned.await?;
+        if strict {
+            admission::check(&api, caller.clone(), compiled.clone(), confirm, leave_data || is_preview)
+                .await?;
+        }
         plan.traffic = policy::impact(&api, &caller.org, compiled).await?;
         caller.asked.settle();
         return Ok(Json(plan).into_response());

@@ -68,6 +68,36 @@ pub(super) fn store_port(image: &str) -> Option<u16> {
     STORES.iter().find(|(known, _)| *known == name).map(|(_, port)| *port)
 }
 
+/// The `VOLUME` in which a common image keeps its data.
+pub(super) struct DataFolder {
+    pub(super) path: &'static str,
+    /// False if it depends on a version that the reference does not show.
+    pub(super) is_certain: bool,
+    pub(super) is_cache: bool,
+}
+
+pub(super) fn data_folder(image: &str) -> Option<DataFolder> {
+    let tag = image.split('@').next()?.rsplit('/').next()?.split_once(':').map_or("", |(_, tag)| tag);
+    let version = tag.rsplit_once("pg").map_or(tag, |(_, version)| version);
+    let major: Option<u32> = version.split(|char: char| !char.is_ascii_digit()).next()?.parse().ok();
+    let folder = |path| DataFolder { path, is_certain: true, is_cache: false };
+    Some(match name(image) {
+        _ if image.contains("bitnami") => return None,
+        "postgres" | "postgis" | "pgvector" | "timescaledb" => match major {
+            Some(..18) => folder("/var/lib/postgresql/data"),
+            _ => DataFolder {
+                is_certain: major.is_some() || !image.contains('@'),
+                ..folder("/var/lib/postgresql")
+            },
+        },
+        "mysql" | "mariadb" => folder("/var/lib/mysql"),
+        "mongo" => folder("/data/db"),
+        "rabbitmq" => folder("/var/lib/rabbitmq"),
+        "redis" | "valkey" => DataFolder { is_cache: true, ..folder("/data") },
+        _ => return None,
+    })
+}
+
 pub(super) fn is_store_port(port: u16) -> bool {
     // Many web servers use MinIO's too.
     port != 9000 && STORES.iter().any(|(_, known)| *known == port)

@@ -13,6 +13,10 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     for (_, draft) in drafts.iter().enumerate().filter(|(at, _)| !one_offs.contains(at)) {
         if let Some(line) = draft.restart_line {
             notes.lost(line, &draft.key_of("restart"), keys::RESTART);
+        } else if !draft.restarts && !draft.service.listens {
+            let what = "unlike under Compose, it is started again each time it ends: to run it once for each deploy, let \
+                        a service depend on it with `service_completed_successfully`";
+            notes.lost(draft.service.line, &draft.key, what);
         }
     }
     let mut merged = Vec::new();

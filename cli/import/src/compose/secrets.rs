@@ -103,6 +103,13 @@ fn hide_passwords(text: &str, name: &str, table: &mut SecretTable) -> String {
             None => hidden += piece,
         }
     }
+    // The form of Go's MySQL driver.
+    if let Some((login, address)) = hidden.split_once("@tcp(")
+        && let Some((user, password)) = login.split_once(':').filter(|(_, password)| is_literal(password))
+        && !login.contains(char::is_whitespace)
+    {
+        hidden = format!("{user}:{}@tcp({address}", table.literal(name, password));
+    }
     let hide = |text: String, before| replace_after(&text, before, |value| Some(table.literal(name, value)));
     BEFORE_PASSWORD.into_iter().fold(hidden, hide)
 }
@@ -147,8 +154,10 @@ pub(super) fn finish(
             (_, 1) => Setting::Secret(Some(first.name.clone())),
             _ => Setting::Template(template(text, table, project.deployed.is_some())),
         };
-        for Secret { name, value } in used {
-            values.0.extend(value.clone().map(|value| (name.clone(), value)));
+        for Secret { name, value, .. } in used {
+            values.values.extend(value.clone().map(|value| (name.clone(), value)));
+            let unset = value.as_deref().and_then(|value| table.unset_variable_in(value));
+            values.unset_variables.extend(unset.map(|variable| (name.clone(), variable.to_owned())));
             if project.deployed.is_none() {
                 let what = format!(
                     "the manifest only names this secret: run `atoll secrets set {name} --app {app}`"

@@ -13,6 +13,8 @@ use std::str::Chars;
 const DEPTH_MAX: usize = 16;
 /// Maximum length of all values that are filled in, together.
 const FILLED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Each gap keeps a copy of its text.
+const TEXT_GAPS_MAX: usize = 16;
 /// Keys whose values can refer to secrets. Elsewhere, variables are always replaced by their values.
 const WITH_SECRETS: [&str; 4] = ["environment", "command", "entrypoint", "test"];
 
@@ -119,7 +121,7 @@ impl<'a> Variables<'a> {
     }
 
     fn fill(&mut self, parts: &[Part], place: Place<'_>, notes: &mut Notes) -> String {
-        let mut text = String::new();
+        let (mut text, mut gaps) = (String::new(), Vec::new());
         for part in parts {
             match part {
                 Part::Text(char) => text.push(*char),
@@ -127,6 +129,7 @@ impl<'a> Variables<'a> {
                 Part::Variable { name, has_colon, operator, operand } => {
                     let value =
                         self.value(name, place, notes).filter(|value| !(*has_colon && value.is_empty()));
+                    let is_unset = value.is_none() && place.takes_secrets;
                     let value = match (value, operator) {
                         (Some(_), Some('+')) => self.fill(operand, place, notes),
                         (Some(value), _) => value,
@@ -138,9 +141,15 @@ impl<'a> Variables<'a> {
                         (None, _) => self.unset(name, operator.is_some(), place, notes),
                     };
                     self.filled_bytes += value.len();
+                    // A default that is just another variable has its own gap, if any.
+                    let is_gap = is_unset && !matches!(operand[..], [Part::Variable { .. }]);
+                    gaps.extend(is_gap.then(|| (name.clone(), text.len()..text.len() + value.len())));
                     text += &value;
                 }
             }
+        }
+        for (name, range) in gaps.into_iter().take(TEXT_GAPS_MAX) {
+            self.secrets.note_gap(name, &text, range);
         }
         text
     }
@@ -155,7 +164,10 @@ impl<'a> Variables<'a> {
         if let Some(value) = own.or_else(|| self.defined.get(name).or_else(|| self.local.get(name)).cloned())
         {
             return match place.takes_secrets {
-                true => Some(self.marked(name, value, place)),
+                true => {
+                    self.secrets.note_variable(name, &value);
+                    Some(self.marked(name, value, place))
+                }
                 false => self.secrets.reveal(&value),
             };
         }
@@ -173,7 +185,8 @@ impl<'a> Variables<'a> {
 
     /// A marker in the place of a value that is a secret.
     pub(super) fn marked(&mut self, name: &str, value: String, place: Place<'_>) -> String {
-        match place.takes_secrets && !value.contains(is_marker) && is_secret_as_a_whole(name, &value) {
+        let is_secret = is_secret_as_a_whole(name, &value) || self.secrets.secret_variables.contains(name);
+        match place.takes_secrets && !value.contains(is_marker) && is_secret {
             true => self.secrets.named(name, Some(value)).to_string(),
             false => value,
         }

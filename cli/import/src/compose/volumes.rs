@@ -236,6 +236,7 @@ fn add_volume(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<
 }
 
 fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut Notes) {
+    draft.tmpfs.push(path.to_owned());
     if path != "/tmp" {
         draft.service.settings.read_only = false;
         let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be read-only";

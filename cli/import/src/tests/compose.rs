@@ -96,7 +96,7 @@ fn a_database_stays_in_its_region_when_the_app_gets_another() {
 fn no_secret_is_in_the_manifest_or_a_note() {
     for mode in [None, Some(&DeployedApp::default())] {
         let (_, import) = imported(STACK, BESIDE, mode);
-        let values: Vec<&str> = import.secrets.0.values().map(String::as_str).collect();
+        let values: Vec<&str> = import.secrets.values.values().map(String::as_str).collect();
         assert_eq!(values, ["from-dotenv", "from $a file", "spelled-out"]);
         assert!(values.iter().all(|value| !format!("{import:?}").contains(value)), "{import:#?}");
     }
@@ -145,8 +145,126 @@ fn passwords_in_the_forms_of_common_clients_are_secrets() {
 fn a_deploy_without_dotenv_keeps_the_app_s_secret() {
     let app = DeployedApp { secrets: ["DB_PASSWORD".to_owned()].into(), ..DeployedApp::default() };
     let (manifest, import) = imported(STACK, &BESIDE[..3], Some(&app));
-    assert!(!import.secrets.0.contains_key("DB_PASSWORD") && has_note(&import, 18, "keeps its value"));
+    assert!(!import.secrets.values.contains_key("DB_PASSWORD") && has_note(&import, 18, "keeps its value"));
     assert_eq!(service(&manifest, "shop-db").secrets["POSTGRES_PASSWORD"].secret.as_str(), "DB_PASSWORD");
+}
+
+#[test]
+fn a_variable_that_fills_a_password_names_its_secret() {
+    for setting in ["POSTGRES_PASSWORD: '${PG_PW:-postgres}'", "URL: 'postgres://a:${PG_PW:-postgres}@db/a'"]
+    {
+        let text = format!("services: {{ a: {{ image: a, environment: {{ {setting} }} }} }}");
+        let (before, first) = deployed(&text, &[(".env", "PG_PW=real")]);
+        assert_eq!(first.secrets.values, [("PG_PW".to_owned(), "real".to_owned())].into());
+        let app =
+            DeployedApp { secrets: first.secrets.values.into_keys().collect(), ..DeployedApp::default() };
+        let (after, second) = imported(&text, &[], Some(&app));
+        assert!(
+            second.secrets.values.is_empty() && service(&after, "a") == service(&before, "a"),
+            "{second:?}"
+        );
+    }
+}
+
+#[test]
+fn a_variable_that_is_secret_once_is_secret_everywhere() {
+    let text = "services:
+  a: { image: a, environment: { CONFIG: '{\"a\":\"${PW}\"}', DSN: 'root:${PW}@tcp(my_db:3306)/a' } }
+  my_db: { image: b, environment: { ROOT_PASSWORD: '${PW}' } }";
+    let (_, import) = deployed(text, &[(".env", "PW=hidden")]);
+    assert!(
+        !import.manifest.contains("hidden") && import.manifest.contains("@tcp(my-db:3306)"),
+        "{}",
+        import.manifest
+    );
+}
+
+#[test]
+fn secrets_that_lack_a_variable_are_known() {
+    let text = "services:
+  a:
+    image: a
+    environment:
+      APP_KEY: base64:${KEY}
+      ENC_KEY: ${SET}-${ENC:-dev}
+      DATABASE_URL: ${DATABASE_URL:-postgres://u:one@localhost/a}
+      AMQP_URL: amqp://u:two@${HOST:-localhost}/
+      TOKEN: a-${SET}";
+    let (_, import) = deployed(text, &[(".env", "SET=b")]);
+    let lacking = Vec::from_iter(
+        import.secrets.unset_variables.iter().map(|(secret, variable)| format!("{secret} {variable}")),
+    );
+    assert_eq!(lacking, ["app-key KEY", "database-url-password DATABASE_URL", "enc-key ENC"]);
+}
+
+#[test]
+fn a_service_that_may_end_is_told_of_its_restarts() {
+    for (settings, is_told) in [("command: load", true), ("restart: always", false), ("expose: [80]", false)]
+    {
+        let (_, import) = deployed(&format!("services: {{ fixtures: {{ image: a, {settings} }} }}"), &[]);
+        assert_eq!(has_note(&import, 1, "started again each time it ends"), is_told, "{settings}");
+    }
+}
+
+#[test]
+fn a_secret_never_passes_to_other_services() {
+    let mut app = DeployedApp { has_revisions: true, ..DeployedApp::default() };
+    // Returns the name of each service's secret.
+    let mut deploy = |keys: &[(&str, &str)]| {
+        let entry = |(name, key): &(&str, &str)| {
+            format!("  {name}: {{ image: a, environment: {{ API_KEY: {key} }} }}\n")
+        };
+        let (manifest, import) =
+            imported(&format!("services:\n{}", String::from_iter(keys.iter().map(entry))), &[], Some(&app));
+        app.secrets.extend(import.secrets.values.keys().cloned());
+        app.secret_users.clear();
+        let names = keys.iter().map(|(name, key)| {
+            let secret = service(&manifest, name).secrets["API_KEY"].secret.to_string();
+            assert_eq!(import.secrets.values[&secret], *key);
+            app.secret_users.entry(secret.clone()).or_default().insert((*name).to_owned());
+            secret
+        });
+        Vec::from_iter(names).join(" ")
+    };
+    assert_eq!(deploy(&[("pay", "one")]), "api-key");
+    assert_eq!(deploy(&[("ads", "two"), ("pay", "one")]), "ads-api-key api-key");
+    assert_eq!(deploy(&[("pay", "three"), ("ads", "four")]), "api-key ads-api-key");
+    assert_eq!(deploy(&[("ads", "four"), ("mail", "five")]), "ads-api-key mail-api-key");
+    assert_eq!(deploy(&[("ads", "six"), ("mail", "six")]), "ads-api-key ads-api-key");
+    assert_eq!(deploy(&[("ads", "seven"), ("mail", "six")]), "ads-api-key-2 mail-api-key");
+    assert_eq!(deploy(&[("ads", "seven"), ("mail", "six")]), "ads-api-key-2 mail-api-key");
+
+    // Without a deployed app, the names don't depend on the order either.
+    let text = "services: { pay: { image: a, environment: [API_KEY=one] }, ads: { image: a, environment: [API_KEY=two] } }";
+    let (manifest, _) = imported(text, &[], None);
+    assert_eq!(service(&manifest, "pay").secrets["API_KEY"].secret.as_str(), "pay-api-key");
+}
+
+#[test]
+fn a_database_keeps_the_volume_of_its_image() {
+    for (settings, expected) in [
+        ("image: 'postgres:17'", "/var/lib/postgresql/data"),
+        (
+            "image: 'postgres:17-alpine', volumes: ['./pg:/var/lib/postgresql']",
+            "/var/lib/postgresql /var/lib/postgresql/data",
+        ),
+        ("image: 'pgvector/pgvector:pg18'", "/var/lib/postgresql"),
+        ("image: postgres, volumes: ['./pg:/var/lib/postgresql/data']", "/var/lib/postgresql/data"),
+        ("image: 'postgres:17', environment: { PGDATA: /pg }, volumes: ['./pg:/pg']", "/pg"),
+        ("image: 'postgres:17', command: psql", ""),
+        ("image: mariadb, tmpfs: /var/lib/mysql", ""),
+        ("image: 'postgres:17', environment: { PGDATA: /pg/ }", "/pg"),
+        ("image: redis", ""),
+        ("image: 'postgres@sha256:00'", ""),
+    ] {
+        let (manifest, import) = deployed(&format!("services: {{ db: {{ {settings} }} }}"), &[]);
+        let paths = service(&manifest, "db").volumes.iter().map(atoll_model::Volume::path_in_container);
+        assert_eq!(Vec::from_iter(paths).join(" "), expected, "{settings}");
+        assert_eq!(
+            has_note(&import, 1, "lost at each restart"),
+            settings == "image: redis" || settings.contains('@')
+        );
+    }
 }
 
 #[test]
@@ -268,7 +386,7 @@ secrets: { db_pw: { file: pw.txt }, db-key: { environment: KEY } }
     assert!(
         db.secrets["db_pw"].file && db.secrets["db-key"].file && db.env["A_FILE"] == "/run/secrets/db_pw"
     );
-    assert_eq!(import.secrets.0.values().collect::<Vec<_>>(), ["two", "one\n"]);
+    assert_eq!(import.secrets.values.values().collect::<Vec<_>>(), ["two", "one\n"]);
 }
 
 #[test]

@@ -4,11 +4,12 @@ use super::{in_file, invalid, of_service, read_manifest};
 use crate::api::Api;
 use crate::args::Global;
 use crate::commands::import::{self, Source};
+use crate::commands::support::busy_fix;
 use crate::commands::{api, rollout};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::{out, watch};
 use atoll_api_types::decode;
-use atoll_api_types::secrets::SecretView;
+use atoll_api_types::secrets::{SecretView, SecretsResponse};
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMountView, VolumesView};
 use atoll_import::{DeployedApp, DeployedVolume, Import, SecretValues};
@@ -18,7 +19,7 @@ use atoll_model::secret::GeneratedSecret;
 use atoll_model::{RegionName, SecretName, ServiceName};
 use http::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// What a deploy does besides sending the manifest. For `atoll.toml`, that is nothing.
@@ -29,6 +30,8 @@ pub(super) struct Preparation {
     stored: BTreeSet<String>,
     /// New services that others depend on.
     start_first: Vec<ServiceName>,
+    /// Whether a secret that running services use has got another value.
+    has_changed_secrets: bool,
 }
 
 /// What the platform has of an app.
@@ -75,7 +78,8 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
     }
     let new = import.start_first.iter().filter(|service| !existing.services.contains(*service));
     let start_first = new.filter_map(|service| service.parse().ok()).collect();
-    Ok((manifest, Preparation { secrets: import.secrets, stored: existing.app.secrets, start_first }))
+    let (secrets, stored) = (import.secrets, existing.app.secrets);
+    Ok((manifest, Preparation { secrets, stored, start_first, has_changed_secrets: false }))
 }
 
 async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
@@ -90,7 +94,12 @@ async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
 async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let mut found = Existing::default();
     let secrets = api.list_as::<SecretView>(&format!("/v1/apps/{app}/secrets")).await?;
-    found.app.secrets = secrets.into_iter().map(|secret| secret.name).collect();
+    for SecretView { name, used_by, .. } in secrets {
+        let users = used_by.iter().filter_map(|user| user.strip_prefix(app)?.strip_prefix('/'));
+        let users = BTreeSet::from_iter(users.map(str::to_owned));
+        found.app.secret_users.extend((!users.is_empty()).then(|| (name.clone(), users)));
+        found.app.secrets.insert(name);
+    }
     let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else {
         // The volumes of a deleted app wait for services with their owners' names.
         let sets: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={app}")).await?;
@@ -101,6 +110,7 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
         }
         return Ok(found);
     };
+    found.app.has_revisions = true;
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
         let spec = &revision["spec"];
@@ -142,6 +152,19 @@ fn report(source: &Source, import: &Import, region: Option<&RegionName>) -> Outc
     Ok(())
 }
 
+/// Names the variables that the secrets of a refusal lack.
+fn with_unset_variables(failure: Failure, incomplete: &BTreeMap<&String, &String>) -> Failure {
+    let named = incomplete.iter().filter(|(secret, _)| failure.what.contains(&format!("`{secret}`")));
+    let variables = BTreeSet::from_iter(named.map(|(_, variable)| variable.as_str()));
+    if variables.is_empty() {
+        return failure;
+    }
+    failure.fix(format!(
+        "this machine lacks {}: set that in `.env` or in the environment, also if you mean its default",
+        Vec::from_iter(variables).join(" and ")
+    ))
+}
+
 impl Preparation {
     /// Keeps what a deploy of one service, or of a preview, is to do.
     pub(super) fn narrow(&mut self, manifest: &Manifest, service: Option<&ServiceName>, is_preview: bool) {
@@ -149,14 +172,14 @@ impl Preparation {
             // A preview never gets the app's secrets.
             *self = Self::default();
         } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
-            self.secrets.0.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
+            self.secrets.values.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
             self.start_first.clear();
         }
     }
 
     /// Makes an app acceptable for a plan, which sets no secrets: control takes the missing ones as generated.
     pub(super) fn for_plan(&self, mut app: CompiledApp) -> CompiledApp {
-        let missing = self.secrets.0.keys().filter(|name| !self.stored.contains(*name));
+        let missing = self.secrets.values.keys().filter(|name| !self.stored.contains(*name));
         let generated = GeneratedSecret { length: *GeneratedSecret::LENGTH.start() };
         app.generated_secrets
             .extend(missing.filter_map(|name| Some((name.parse::<SecretName>().ok()?, generated))));
@@ -166,10 +189,11 @@ impl Preparation {
     /// Makes a plan of [`Self::for_plan`] say where the secrets really come from.
     pub(super) fn correct(&self, plan: &mut Value) {
         let changes = plan.get_mut("changes").and_then(Value::as_array_mut).into_iter().flatten();
-        for change in changes.filter(|change| change["object"] == "secret" && !self.secrets.0.is_empty()) {
+        for change in changes.filter(|change| change["object"] == "secret" && !self.secrets.values.is_empty())
+        {
             change["detail"] = json!("from the Compose file or its variables");
         }
-        let stored = self.secrets.0.keys().filter(|name| self.stored.contains(*name));
+        let stored = self.secrets.values.keys().filter(|name| self.stored.contains(*name));
         let stored: Vec<&str> = stored.map(String::as_str).collect();
         if !stored.is_empty() {
             let names = stored.join(", ");
@@ -179,26 +203,34 @@ impl Preparation {
         }
     }
 
-    /// Does what must precede the deploy of `app`. `plan_query` asks for the plan of that deploy.
+    /// Does what must precede the deploy of `app`. `check_query` asks whether control would accept that deploy.
     pub(super) async fn run(
-        &self,
+        &mut self,
         api: &Api,
         manifest: &Manifest,
         app: &CompiledApp,
-        plan_query: &str,
+        check_query: &str,
     ) -> Outcome {
-        if self.secrets.0.is_empty() && self.start_first.is_empty() {
+        if self.secrets.values.is_empty() && self.start_first.is_empty() {
             return Ok(());
         }
         // Nothing changes if control would refuse the app.
-        watch::send(api, &self.for_plan(app.clone()), plan_query)
+        watch::send(api, &self.for_plan(app.clone()), check_query)
             .await
-            .map_err(|failure| in_file(manifest, failure))?;
-        let (name, values) = (app.app.as_str(), &self.secrets.0);
+            .map_err(|failure| busy_fix(in_file(manifest, failure), manifest.app.as_str()))?;
+        let (name, values) = (app.app.as_str(), &self.secrets.values);
         if !values.is_empty() {
             // The deploy takes over the restarts that a changed value begins.
-            let body = json!({ "values": values, "restart": true });
-            api.change(Method::PATCH, &format!("/v1/apps/{name}/secrets"), Some(&body)).await?;
+            let mut body = json!({ "values": values, "restart": true });
+            // A default must not replace the value that a machine with the variable has set.
+            let incomplete = self.secrets.unset_variables.iter();
+            let incomplete = BTreeMap::from_iter(incomplete.filter(|(name, _)| self.stored.contains(*name)));
+            if !incomplete.is_empty() {
+                body["create_only"] = json!(Vec::from_iter(incomplete.keys()));
+            }
+            let answer = api.change(Method::PATCH, &format!("/v1/apps/{name}/secrets"), Some(&body)).await;
+            let answer = answer.map_err(|failure| with_unset_variables(failure, &incomplete))?;
+            self.has_changed_secrets = !decode::<SecretsResponse>(&answer)?.restarts.is_empty();
             out::note(&format!(
                 "{name}  secrets set: {}",
                 Vec::from_iter(values.keys().map(String::as_str)).join(", ")
@@ -206,10 +238,21 @@ impl Preparation {
         }
         for service in &self.start_first {
             out::note(&format!("{name}/{service}  starts first, because others depend on it"));
-            let answer = watch::send(api, app, &format!("?{}", of_service(service))).await;
+            // The whole app has passed the check. On its own, this part would seem to leave the others' data behind.
+            let answer = watch::send(api, app, &format!("?{}&leave_data=true", of_service(service))).await;
             let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
             watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?)?, name).await?;
         }
         Ok(())
+    }
+
+    /// Says what a failed deploy does not take back.
+    pub(super) fn note_failure(&self, failure: &Failure) {
+        if self.has_changed_secrets && failure.exit != Exit::Interrupted {
+            out::note(
+                "warning: the changed secrets keep their new values, and instances get them at their next start: to go \
+                 back, deploy the file with the previous values",
+            );
+        }
     }
 }

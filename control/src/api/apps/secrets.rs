@@ -101,11 +101,23 @@ async fn set_one(
 
 async fn set_several(api: &Api, app: Option<AppName>, request: ChangeRequest) -> Result<Response, Problem> {
     let (caller, context) = (request.caller.clone(), api.context());
-    let NewSecrets { values, restart } = decode(&request, r#"{"values": {"NAME": "…"}}"#)?;
+    let NewSecrets { values, restart, create_only } = decode(&request, r#"{"values": {"NAME": "…"}}"#)?;
     let values = values.into_iter().map(|(name, value)| Ok((named(&name)?, value.into_bytes())));
     let values = values.collect::<Result<BTreeMap<_, _>, Problem>>()?;
     change(api, request.with_secret(), move |change| {
+        let version = |name: &SecretName| {
+            Some(change.get::<Secret>(&Secret::tail(&caller.org, app.as_ref(), name))?.version)
+        };
+        let protected = values.keys().filter(|name| create_only.iter().any(|only| only == name.as_str()));
+        let versions = BTreeMap::from_iter(protected.filter_map(|name| Some((name, version(name)?))));
         let set = secrets::set(change, &context, &caller, app.as_ref(), &values, restart)?;
+        let changed =
+            set.secrets.iter().filter(|new| versions.get(&new.name).is_some_and(|old| *old != new.version));
+        let changed = Vec::from_iter(changed.map(|secret| format!("`{}`", secret.name)));
+        if !changed.is_empty() {
+            let what = format!("nothing was changed: another value is stored for {}", changed.join(" and "));
+            return Err(Problem::conflict("secret-exists", "The secret has another value", what));
+        }
         for secret in &set.secrets {
             caller.asked.note(&format!("{} version {}", secret.name, secret.version));
         }

@@ -49,7 +49,10 @@ pub(super) fn check(
     }
     let newer = |name: &SecretName| {
         let secret = Secret::of_app(org, &plan.app.app, name, |tail| change.get_raw(tail));
-        secret.filter(|secret| replaced_ms.is_some_and(|replaced_ms| secret.set_ms > replaced_ms))
+        // The deploy of a Compose file sets its secrets just before it replaces the revision.
+        let uses = |revision: &&Revision| revision.spec.secret_references().any(|(_, used)| used == name);
+        let created_ms = plan.revisions.values().filter(uses).map(|revision| revision.created_ms).max();
+        secret.filter(|secret| created_ms.or(replaced_ms).is_some_and(|since_ms| secret.set_ms > since_ms))
     };
     for Secret { name, app, .. } in secrets_of(plan).into_iter().filter_map(newer) {
         let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();

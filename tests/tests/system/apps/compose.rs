@@ -142,9 +142,14 @@ fn volumes_with_alike_names_keep_their_data_after_a_delete() {
     let _third = deploy(&both.replace(":/data", ":/moved"));
     assert_eq!(run(&["exec", "notes/db", "--", "busybox", "cat", "/moved/note"], 0).stdout, "first\n");
 
-    fs::write(folder.join("compose.yaml"), ALIKE_VOLUMES.replace("./storage:", "other:")).unwrap();
+    let with_secret = ALIKE_VOLUMES.replace("build:", "environment: { TOKEN: new }, build:");
+    fs::write(folder.join("compose.yaml"), with_secret.replace("./storage:", "other:")).unwrap();
     let refusal = run(&["deploy", "-f", "compose.yaml"], 1).stderr;
     assert!(refusal.contains("its volumes `data-2` and `data`"), "{refusal}");
+    assert!(
+        !run(&["secrets", "--app", "notes"], 0).stdout.contains("token"),
+        "a refused deploy sets no secret"
+    );
     let _left = run(&["deploy", "-f", "compose.yaml", "--leave-data"], 0);
     fs::write(
         folder.join("compose.yaml"),
@@ -153,6 +158,33 @@ fn volumes_with_alike_names_keep_their_data_after_a_delete() {
     .unwrap();
     let refusal = run(&["deploy", "-f", "compose.yaml"], 1).stderr;
     assert!(refusal.contains("at /new, with the data that `storage` has left"), "{refusal}");
+}
+
+#[test]
+fn data_and_keys_outlast_a_missing_variable_and_a_delete() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(engine) = Engine::start() else { return };
+    let platform = Platform::start(engine.options(&["cdg"]));
+    let folder = platform.scratch("notes");
+    write_image(&folder, &[("main", "#!/bin/sh\ntrap exit TERM\nbusybox sleep 600 & wait\n")]);
+    let web = "  web: { build: ., command: /main, volumes: [./uploads:/data], depends_on: [db], environment: ['APP_KEY=a:${A}'] }\n";
+    fs::write(folder.join("compose.yaml"), format!("{ALIKE_VOLUMES}{web}")).unwrap();
+    let attempt = |words: &[&str]| {
+        let mut command = platform.atoll().command();
+        engine.lend(&mut command);
+        CliOutput::from(command.current_dir(&folder).args(words).output().unwrap())
+    };
+    let run = |words: &[&str]| attempt(words).expect_code(0);
+    fs::write(folder.join(".env"), "A=real").unwrap();
+    let _first = run(&["deploy", "-f", "compose.yaml"]);
+    fs::remove_file(folder.join(".env")).unwrap();
+    let refusal = attempt(&["deploy", "-f", "compose.yaml"]).expect_code(1).stderr;
+    assert!(refusal.contains("stored for `app-key`") && refusal.contains("lacks A:"), "{refusal}");
+    fs::write(folder.join(".env"), "A=real").unwrap();
+    let _written = run(&["exec", "notes/web", "--", "sh", "-c", "echo first > /data/note"]);
+    let _deleted = run(&["delete", "notes", "--yes"]);
+    let _second = run(&["deploy", "-f", "compose.yaml"]);
+    assert_eq!(run(&["exec", "notes/web", "--", "busybox", "cat", "/data/note"]).stdout, "first\n");
 }
 
 const DATABASES: &str = r#"name: stores

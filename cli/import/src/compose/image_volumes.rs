@@ -1,0 +1,46 @@
+//! The folders that databases' images declare as a `VOLUME`. Compose keeps such a folder from one container to the next,
+//! also if the file does not name it.
+
+use super::{Draft, images, ports};
+use crate::app::{Setting, Volume};
+use crate::folder::{is_within, join};
+use crate::notes::Notes;
+
+/// Gives a database a volume for its data if it has none there.
+pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
+    let base = draft.dockerfile.as_deref().and_then(crate::dockerfile::base_image);
+    let image = base.or_else(|| draft.image.clone()).filter(|_| ports::of_store(draft).is_some());
+    let Some(folder) = image.as_deref().and_then(images::data_folder) else { return };
+    let service = &draft.service;
+    let own = service.env.iter().find(|variable| variable.name == "PGDATA");
+    let own =
+        own.and_then(
+            |variable| if let Setting::Text(path) = &variable.value { Some(join("/", path)) } else { None },
+        );
+    let mounts = || service.volumes.iter().map(|volume| &volume.path).chain(&draft.tmpfs);
+    let (path, is_mounted) =
+        match own.as_deref().filter(|own| !is_within(own, folder.path) || !folder.is_certain) {
+            Some(own) => (own, mounts().any(|mounted| is_within(own, mounted))),
+            // A volume above the folder does not help, since the engine mounts an anonymous one over it.
+            None => (folder.path, mounts().any(|mounted| is_within(mounted, folder.path))),
+        };
+    if is_mounted {
+        return;
+    }
+    let (line, key) = (service.line, draft.key_of("volumes"));
+    let is_unknown = !folder.is_certain && own.is_none();
+    if folder.is_cache || is_unknown || service.volumes.iter().any(|volume| volume.owner.is_some()) {
+        let what = "unlike under Compose, its data is lost at each restart: give it a volume at its image's `VOLUME`";
+        return notes.lost(line, &key, what);
+    }
+    notes.assumed(line, &key, format!("it gets a volume at {path}, where it keeps its data"));
+    draft.service.volumes.push(Volume {
+        line,
+        key,
+        name: path.to_owned(),
+        path: path.to_owned(),
+        source: String::new(),
+        owner: None,
+        is_read_only: false,
+    });
+}
