@@ -5,6 +5,7 @@
 //! before it reads anything of the tenant.
 
 mod commands;
+mod conda;
 mod dockerfile;
 mod image;
 mod isolation;
@@ -12,6 +13,8 @@ mod lowering;
 mod program;
 mod registries;
 mod rootfs;
+mod runtimes;
+mod shell;
 mod step;
 mod system_tools;
 
@@ -59,6 +62,9 @@ pub(crate) struct BuilderTask {
     pub(crate) first_user_id: Option<u32>,
     /// The operator's variables.
     pub(crate) environment: BTreeMap<String, String>,
+    /// The URL of the channel with runtimes and packages. Empty: none are provided.
+    #[serde(default)]
+    pub(crate) conda_channel: String,
     /// The limits for the steps of an image. Commands have those of their sandbox.
     pub(crate) resources: Resources,
     /// The control groups of its organization. A host of an earlier version does not name them.

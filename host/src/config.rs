@@ -113,6 +113,27 @@ pub struct BuildsConfig {
     pub egress_networks: Vec<String>,
     /// Variables of every build, such as `PIP_INDEX_URL`. All tenants can read them.
     pub env: BTreeMap<String, String>,
+    /// The URL of conda-forge or of its mirror, from which builds get runtimes and packages; empty: they get none.
+    #[serde(deserialize_with = "channel_url", skip_serializing_if = "is_conda_forge")]
+    pub conda_channel: String,
+}
+
+const CONDA_FORGE: &str = "https://conda.anaconda.org/conda-forge";
+
+fn is_conda_forge(channel: &str) -> bool {
+    channel == CONDA_FORGE
+}
+
+fn channel_url<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let text = String::deserialize(from)?;
+    let is_public =
+        |url: http::Uri| matches!(url.scheme_str(), Some("http" | "https")) && !text.contains('@');
+    if !text.is_empty() && !text.parse().is_ok_and(is_public) {
+        let what =
+            format!("expected a URL such as `{CONDA_FORGE}`, without a login, since tenants can read it");
+        return Err(serde::de::Error::custom(what));
+    }
+    Ok(text.trim_end_matches('/').to_owned())
 }
 
 impl Default for BuildsConfig {
@@ -126,6 +147,7 @@ impl Default for BuildsConfig {
             caches_bytes_max: 40 << 30,
             egress_networks: Vec::new(),
             env: BTreeMap::new(),
+            conda_channel: CONDA_FORGE.to_owned(),
         }
     }
 }

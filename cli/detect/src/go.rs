@@ -4,8 +4,9 @@ use crate::folder::Folder;
 use crate::port;
 use crate::program::{Database, Program, built_program, owned, quoted};
 use crate::version::Releases;
+use atoll_model::runtime::Runtime;
 
-const RELEASES: Releases = Releases { default: &[1, 25] };
+const RELEASES: Releases = Releases::of(Runtime::GO);
 const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Postgres, &["github.com/jackc/pgx", "github.com/lib/pq", "gorm.io/driver/postgres"]),
     (Database::Mysql, &["github.com/go-sql-driver/mysql", "gorm.io/driver/mysql"]),

@@ -3,11 +3,12 @@
 use crate::folder::Folder;
 use crate::program::{Database, Program};
 use crate::version::Releases;
+use atoll_model::runtime::Runtime;
 
 /// Tomcat takes forwarding headers only from private addresses, unless this pattern names those of the edges' requests.
 const TRUSTED_PROXIES: &str = "-Dserver.tomcat.remoteip.internal-proxies=198[.]18[.]0[.]3|127[.]0[.]0[.]1";
 
-const RELEASES: Releases = Releases { default: &[21] };
+const RELEASES: Releases = Releases::of(Runtime::JAVA);
 /// What stands before the version in the files of Heroku, Maven and Gradle.
 const VERSION_SIGNS: &[&str] = &[
     "java.runtime.version=",

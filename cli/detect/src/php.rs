@@ -3,8 +3,9 @@
 use crate::folder::Folder;
 use crate::program::{GeneratedFile, Program, Sqlite, owned};
 use crate::version::Releases;
+use atoll_model::runtime::Runtime;
 
-const RELEASES: Releases = Releases { default: &[8, 4] };
+const RELEASES: Releases = Releases::of(Runtime::PHP);
 const SERVER_SCRIPT: &str = "atoll-php.sh";
 /// PHP's own images have neither nginx nor Composer.
 const INSTALL_NGINX: &str = "apt-get update -q && apt-get install -qy --no-install-recommends nginx unzip";

@@ -8,9 +8,10 @@ use crate::port;
 use crate::program::{Database, Program, Sqlite, owned};
 use crate::version::{self, Releases};
 use atoll_import::literal;
+use atoll_model::runtime::Runtime;
 use packages::Packages;
 
-const RELEASES: Releases = Releases { default: &[3, 12] };
+const RELEASES: Releases = Releases::of(Runtime::PYTHON);
 /// Files in which programs begin.
 const FILES: &[&str] = &[
     "wsgi.py",

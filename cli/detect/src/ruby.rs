@@ -3,8 +3,9 @@
 use crate::folder::Folder;
 use crate::program::{Database, Program, Sqlite, owned};
 use crate::version::{self, Releases};
+use atoll_model::runtime::Runtime;
 
-const RELEASES: Releases = Releases { default: &[3, 4] };
+const RELEASES: Releases = Releases::of(Runtime::RUBY);
 /// What Bundler reads.
 const INSTALL_FILES: &[&str] = &["Gemfile", "Gemfile.lock", "vendor/cache", ".ruby-version"];
 const DRIVERS: &[(Database, &[&str])] = &[

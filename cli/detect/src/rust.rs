@@ -4,9 +4,10 @@ use crate::folder::Folder;
 use crate::port;
 use crate::program::{Database, Program, built_program, quoted};
 use crate::version::Releases;
+use atoll_model::runtime::Runtime;
 use toml::{Table, Value};
 
-const RELEASES: Releases = Releases { default: &[1, 95] };
+const RELEASES: Releases = Releases::of(Runtime::RUST);
 const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Postgres, &["postgres\"", "postgres ="]),
     (Database::Mysql, &["mysql\"", "mysql ="]),

@@ -1,6 +1,7 @@
 //! The version of a runtime that a repository names.
 
 use crate::folder::Folder;
+use atoll_model::runtime::{Runtime, dotted};
 
 /// Which versions a repository accepts. Patch levels are dropped: hosts get those as security updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,11 +15,15 @@ pub(crate) struct Version {
 /// How a language numbers its releases.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Releases {
-    /// The release to use where a repository allows it. It has as many numbers as name a release: `22`, `3.12`.
-    pub(crate) default: &'static [u32],
+    /// See [`Runtime::default_release`].
+    default: &'static [u32],
 }
 
 impl Releases {
+    pub(crate) const fn of(runtime: Runtime) -> Self {
+        Self { default: runtime.default_release }
+    }
+
     /// The first of these texts that names a version, or any version.
     pub(crate) fn named(self, texts: impl IntoIterator<Item = Option<String>>) -> Version {
         let named = texts.into_iter().flatten().find_map(|text| self.parse(&text));
@@ -68,10 +73,6 @@ pub(crate) fn of_tool(folder: &Folder<'_>, tool: &str) -> Option<String> {
 fn numbers(text: &str) -> Vec<u32> {
     let end = text.find(|char: char| !char.is_ascii_digit() && char != '.').unwrap_or(text.len());
     text[..end].split('.').map_while(|number| number.parse().ok()).collect()
-}
-
-fn dotted(numbers: &[u32]) -> String {
-    numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(".")
 }
 
 #[cfg(test)]

@@ -109,6 +109,7 @@ fn build(build: &Build) -> Item {
         ("context", (build.context != ".").then(|| value(&build.context))),
         ("dockerfile", build.dockerfile.as_ref().map(value)),
         ("runtime", pairs(&build.runtime)),
+        ("packages", list(&build.packages)),
         ("image", build.image.as_ref().map(value)),
         ("install", build.install.as_deref().map(script)),
         ("install_files", list(&build.install_files)),

@@ -35,7 +35,7 @@ pub use list::{BYTES_MAX, ENTRIES_MAX, Entry, LIST_BYTES_MAX, List, ListError};
 pub use pack::{ContentSource, PackError, PackedBundle, pack, pack_filtered};
 pub use path::{PATH_BYTES_MAX, PathFault};
 #[cfg(target_os = "linux")]
-pub use relocation::{RelocationError, pack_relocatable, relocate};
+pub use relocation::{RUNTIME_FOLDER, RelocationError, pack_relocatable, relocate};
 #[cfg(target_os = "linux")]
 pub use remove::remove_tree;
 pub use source::{SourceRules, ignored_by_git, pack_source};

@@ -2,7 +2,9 @@
 //!
 //! Builds write their own path into scripts, such as those of a Python virtual environment, and make links that no
 //! bundle may have, such as the one to the host's interpreter. A file in the bundle lists both. Binary files stay as they
-//! are.
+//! are, except for the [padded strings](padded_strings) of a provided runtime.
+
+mod padded_strings;
 
 use crate::list::{ENTRIES_MAX, LIST_BYTES_MAX};
 use crate::pack::{PackError, PackedBundle, VENV_MARK, at, find};
@@ -17,9 +19,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+/// The folder of a result with the runtime and the packages that the platform has provided.
+pub const RUNTIME_FOLDER: &str = ".atoll-runtime";
 const FILE: &str = ".atoll-relocation.json";
 /// Larger files are not searched.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
+const BINARY_BYTES_MAX: u64 = 256 << 20;
 /// How much the files of a bundle may grow together.
 const GROWTH_BYTES_MAX: usize = 64 << 20;
 /// Linux before 5.1 cuts a longer first line of a script.
@@ -36,6 +41,9 @@ struct Relocation {
     links: BTreeMap<String, String>,
     /// The programs of the host to which virtual environments lead.
     interpreters: BTreeSet<String>,
+    /// The binary files with padded strings that name it, and the offsets of those.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    strings: BTreeMap<String, Vec<u64>>,
 }
 
 /// Why the result of a build can't run in its new folder.
@@ -68,7 +76,7 @@ pub fn pack_relocatable(folder: &Path, cache: &Path) -> Result<PackedBundle, Pac
     let mut found = find(folder, &mut |path, facts| {
         relocation.note(folder, path, facts, (&finder, cache)).map_err(|source| at(path, source))
     })?;
-    if relocation.files.is_empty() && relocation.links.is_empty() {
+    if relocation.files.is_empty() && relocation.links.is_empty() && relocation.strings.is_empty() {
         relocation.root.clear();
     }
     let text = serde_json::to_vec(&relocation).map_err(io::Error::other);
@@ -87,10 +95,16 @@ impl Relocation {
         (root, cache): (&memmem::Finder<'_>, &Path),
     ) -> io::Result<bool> {
         let place = folder.join(path);
-        if facts.is_file() && facts.len() <= TEXT_BYTES_MAX {
+        let is_provided = Path::new(path).starts_with(RUNTIME_FOLDER);
+        if facts.is_file() && facts.len() <= if is_provided { BINARY_BYTES_MAX } else { TEXT_BYTES_MAX } {
             let bytes = fs::read(&place)?;
-            if memchr::memchr(0, &bytes).is_none() && root.find(&bytes).is_some() {
-                self.files.insert(path.to_owned());
+            if memchr::memchr(0, &bytes).is_none() {
+                if facts.len() <= TEXT_BYTES_MAX && root.find(&bytes).is_some() {
+                    self.files.insert(path.to_owned());
+                }
+            } else if is_provided {
+                let offsets = padded_strings::find(&bytes, root);
+                self.strings.extend((!offsets.is_empty()).then(|| (path.to_owned(), offsets)));
             }
         }
         if !facts.is_symlink() {
@@ -104,7 +118,8 @@ impl Relocation {
         let program = place.canonicalize().ok().filter(|program| is_in_venv && !program.starts_with(folder));
         if let Some(program) = program {
             if program.starts_with(cache) {
-                let why = "it leads to a Python that the build has downloaded: use the host's, or set `build.image`";
+                let why =
+                    "it leads to a Python that the build has downloaded: name its version in `build.runtime`";
                 return Err(io::Error::other(why));
             }
             // `python3` may be another version on another host.
@@ -147,6 +162,12 @@ pub fn relocate(folder: &Path) -> Result<(), RelocationError> {
             .and_then(|file| rewrite(&file, (old, &new), &mut growth_left));
         rewritten.map_err(|source| failed(path, source))?;
     }
+    for (path, offsets) in &relocation.strings {
+        let rewritten = open_file(root.as_fd(), path, OFlags::RDWR).and_then(|file| {
+            offsets.iter().try_for_each(|offset| padded_strings::rewrite(&file, *offset, (old, &new)))
+        });
+        rewritten.map_err(|source| failed(path, source))?;
+    }
     for (path, target) in &relocation.links {
         let target =
             Path::new(target).strip_prefix(old).map_or_else(|_| target.into(), |rest| folder.join(rest));
@@ -163,7 +184,8 @@ fn take(root: BorrowedFd<'_>) -> io::Result<Relocation> {
     open_file(root, FILE, OFlags::RDONLY)?.take(LIST_BYTES_MAX as u64).read_to_end(&mut text)?;
     unlinkat(root, FILE, AtFlags::empty())?;
     let relocation: Relocation = serde_json::from_slice(&text)?;
-    let count = relocation.files.len() + relocation.links.len() + relocation.interpreters.len();
+    let strings: usize = relocation.strings.values().map(|offsets| offsets.len().max(1)).sum();
+    let count = relocation.files.len() + relocation.links.len() + relocation.interpreters.len() + strings;
     match count == 0 || (count <= ENTRIES_MAX && relocation.root.starts_with('/')) {
         true => Ok(relocation),
         false => Err(io::ErrorKind::InvalidData.into()),
@@ -176,17 +198,22 @@ fn rewrite(mut file: &File, (old, new): (&str, &str), growth_left: &mut usize) -
     }
     let mut before = Vec::new();
     file.read_to_end(&mut before)?;
+    let mut after = replace(&before, (old, new), growth_left)?;
+    shorten_shebang(&mut after, new);
+    file.write_all_at(&after, 0)?;
+    file.set_len(after.len() as u64)
+}
+
+fn replace(before: &[u8], (old, new): (&str, &str), growth_left: &mut usize) -> io::Result<Vec<u8>> {
     let (mut after, mut copied) = (Vec::with_capacity(before.len()), 0);
-    for start in memmem::find_iter(&before, old) {
+    for start in memmem::find_iter(before, old) {
         *growth_left = growth_left.checked_sub(new.len()).ok_or(io::ErrorKind::FileTooLarge)?;
         after.extend_from_slice(&before[copied..start]);
         after.extend_from_slice(new.as_bytes());
         copied = start + old.len();
     }
     after.extend_from_slice(&before[copied..]);
-    shorten_shebang(&mut after, new);
-    file.write_all_at(&after, 0)?;
-    file.set_len(after.len() as u64)
+    Ok(after)
 }
 
 /// Lets a script find its interpreter beside itself, if the kernel can't read the new path. pip does the same.
@@ -221,6 +248,9 @@ mod tests {
         fs::write(built.join(".venv/bin/web"), format!("#!{}/.venv/bin/python\n", built.display())).unwrap();
         let binary = format!("\0{}", built.display());
         fs::write(built.join("binary"), &binary).unwrap();
+        let padded = |root: &Path| format!("a\0{:\0<260}b", format!("{}/ssl", root.display()));
+        fs::create_dir(built.join(RUNTIME_FOLDER)).unwrap();
+        fs::write(built.join(RUNTIME_FOLDER).join("library"), padded(&built)).unwrap();
         symlink(top.join("python3"), built.join(".venv/bin/python3")).unwrap();
         symlink("python3", built.join(".venv/bin/python")).unwrap();
         symlink(built.join("binary"), built.join("absolute")).unwrap();
@@ -242,6 +272,7 @@ mod tests {
         assert_eq!(fs::read_link(plain.join(".venv/bin/python")).unwrap(), python);
         assert_eq!(fs::read_link(plain.join("absolute")).unwrap(), plain.join("binary"));
         assert_eq!(text(plain.join("relative")), binary);
+        assert_eq!(text(plain.join(RUNTIME_FOLDER).join("library")), padded(&plain));
         fs::remove_file(&python).unwrap();
         assert!(matches!(moved("d"), Err(RelocationError::Interpreter(_))));
     }

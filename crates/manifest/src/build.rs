@@ -6,17 +6,20 @@ use super::error::Problems;
 use super::section::Section;
 use crate::keys;
 use atoll_model::SecretName;
-use atoll_model::build::{BuildRecipe, PATH_RULE, VARIABLE_RULE, is_inside};
+use atoll_model::build::{BuildRecipe, PACKAGE_RULE, PATH_RULE, VARIABLE_RULE, is_inside, is_package};
 use atoll_model::runtime::{Runtime, VersionRange};
 use atoll_model::spec::BuiltFiles;
 use atoll_model::variable::is_variable;
 use std::collections::BTreeMap;
 
 /// With one of these keys, the manifest describes the build. Without any, a Dockerfile does.
-const COMMAND_KEYS: &[&str] = &["runtime", "install", "command"];
+const COMMAND_KEYS: &[&str] = &["runtime", "packages", "install", "command"];
+/// The working directory of an image that is built from commands.
+pub(super) const APP_FOLDER: &str = "/app";
 const ARGUMENTS_MAX: usize = 256;
 const SECRETS_MAX: usize = 32;
 const PATHS_MAX: usize = 64;
+const PACKAGES_MAX: usize = 64;
 
 /// How a service is built from its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub struct Build {
     pub secrets: BTreeMap<String, SecretName>,
     /// The required version of each runtime, such as `python` and `3.12`.
     pub runtime: BTreeMap<String, String>,
+    /// The packages of conda-forge that the app needs, such as `libpq`.
+    pub packages: Vec<String>,
     /// The shell command that installs dependencies.
     pub install: Option<String>,
     /// The files and folders that [`Self::install`] reads. Empty: the whole source.
@@ -50,7 +55,10 @@ impl Build {
     /// Whether the manifest describes the build, rather than a Dockerfile.
     #[must_use]
     pub fn has_commands(&self) -> bool {
-        self.install.is_some() || self.command.is_some() || !self.runtime.is_empty()
+        self.install.is_some()
+            || self.command.is_some()
+            || !self.runtime.is_empty()
+            || !self.packages.is_empty()
     }
 
     /// Whether the result is a container image, rather than a folder.
@@ -62,11 +70,12 @@ impl Build {
     /// What a host needs besides the source. The commands for an image are in its [`Self::dockerfile`].
     #[must_use]
     pub fn recipe(&self) -> BuildRecipe {
-        let Self { args, target, secrets, runtime, install, install_files, command, path, .. } = self.clone();
+        let Self { args, target, secrets, runtime, packages, install, install_files, command, path, .. } =
+            self.clone();
         let variables = BuildRecipe { args, secrets, ..BuildRecipe::default() };
         match self.makes_image() {
             true => BuildRecipe { makes_image: true, target, ..variables },
-            false => BuildRecipe { runtime, install, install_files, command, path, ..variables },
+            false => BuildRecipe { runtime, packages, install, install_files, command, path, ..variables },
         }
     }
 
@@ -83,6 +92,11 @@ pub(super) fn makes_image(service: &Section<'_, '_>) -> bool {
             table.get("image").is_some() || COMMAND_KEYS.iter().all(|key| table.get(*key).is_none())
         })
     })
+}
+
+/// Whether the service's commands are built into an image, whose files are then in [`APP_FOLDER`].
+pub(super) fn has_base_image(service: &Section<'_, '_>) -> bool {
+    service.get("build").and_then(|build| build.get_ref().as_table()?.get("image")).is_some()
 }
 
 /// Reads `build = "PATH"`, or the table.
@@ -111,6 +125,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
         target,
         secrets: secrets.map(|secrets| read_secrets(&secrets, problems)).unwrap_or_default(),
         runtime: runtime.map(|runtime| read_runtime(&runtime, problems)).unwrap_or_default(),
+        packages: read_packages(&table, problems),
         install,
         install_files: read_paths(&table, "install_files", problems),
         command,
@@ -132,6 +147,9 @@ fn check_combination(table: &Section<'_, '_>, problems: &mut Problems<'_>) {
     } else {
         refuse(&["path", "image"], "it needs `install`, `command` or `runtime`");
     }
+    if table.get("image").is_some() {
+        refuse(&["packages"], "it is for a build without `image`: let `install` add packages to the image");
+    }
     if table.get("install").is_none() {
         refuse(&["install_files"], "it belongs to `install`, which is missing");
     }
@@ -151,6 +169,20 @@ fn read_runtime(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMa
         Some((name.to_owned(), range))
     };
     names.into_iter().filter_map(version).collect()
+}
+
+fn read_packages(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Vec<String> {
+    let listed = table.list::<String>("packages", PACKAGES_MAX, problems);
+    if let Some(at) = table.span_of("packages").filter(|_| listed.is_empty()) {
+        problems.add(at, &table.path_of("packages"), "it names no package; leave it out");
+    }
+    let checked = |(package, at): (String, _)| {
+        if !is_package(&package) {
+            problems.add(at, &table.path_of("packages"), PACKAGE_RULE);
+        }
+        package
+    };
+    listed.into_iter().map(checked).collect()
 }
 
 /// Reads paths inside the context.
@@ -255,6 +287,8 @@ mod tests {
             (r#"{ runtime = { pyton = "3" } }"#, "did you mean `python`"),
             (r#"{ runtime = { node = "lts" } }"#, "runtime.node: expected a version"),
             (r#"{ install = "a", target = "b" }"#, "build.target: it is for a Dockerfile"),
+            (r#"{ packages = ["libPQ >1"] }"#, "build.packages: expected a package of conda-forge"),
+            (r#"{ packages = ["libpq"], image = "b" }"#, "build.packages: it is for a build without `image`"),
             (r#"{ image = "python" }"#, "build.image: it needs `install`"),
             (r#"{ command = "a", install_files = ["b"] }"#, "belongs to `install`"),
             (r#"{ command = "a", path = ["../b"] }"#, "inside the context"),

@@ -34,6 +34,9 @@ pub struct BuildRecipe {
     pub secrets: BTreeMap<String, SecretName>,
     /// The range of versions that it needs of each runtime.
     pub runtime: BTreeMap<String, String>,
+    /// Packages of conda-forge that the app needs, as `name` or `name=version`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub packages: Vec<String>,
     /// The shell command that installs dependencies.
     pub install: Option<String>,
     /// What `install` sees of the source. Empty: all.
@@ -61,6 +64,7 @@ impl BuildRecipe {
         let all = [
             (json.len() <= Self::BYTES_MAX, "recipe", "a build's settings have at most 32 KiB together"),
             (self.runtime.iter().all(is_range), "runtime", "expected known runtimes with ranges of versions"),
+            (self.packages.iter().all(|package| is_package(package)), "packages", PACKAGE_RULE),
             (self.args.keys().all(is_argument), "args", "a name can't be empty or contain `=`"),
             (self.secrets.keys().all(|name| is_variable(name)), "secrets", VARIABLE_RULE),
             (self.install_files.iter().all(|path| is_inside(path)), "install_files", PATH_RULE),
@@ -76,6 +80,19 @@ pub const PATH_RULE: &str =
     "expected a path inside the context, without `..`, `:`, `$`, quotes and wildcards";
 /// What [`is_variable`] asks for.
 pub const VARIABLE_RULE: &str = "a variable's name has letters, digits and `_`";
+
+/// What [`is_package`] asks for.
+pub const PACKAGE_RULE: &str = "expected a package of conda-forge, such as `libpq` or `ffmpeg=7`";
+
+/// Whether this is a package's name, with an optional prefix of its version. It can't be an option, a URL or a channel.
+#[must_use]
+pub fn is_package(package: &str) -> bool {
+    let is_word = |word: &str| {
+        word.starts_with(|char: char| char.is_ascii_alphanumeric())
+            && word.chars().all(|char| matches!(char, 'a'..='z' | '0'..='9' | '.' | '_' | '-'))
+    };
+    package.splitn(2, '=').all(is_word)
+}
 
 /// Whether a path stays inside its folder, and needs no escapes in `PATH` and in a Dockerfile.
 #[must_use]
@@ -142,6 +159,9 @@ mod tests {
         assert_eq!(fault(r#"{ "path": [".venv/bin"], "site": ".", "runtime": { "go": "*" } }"#), None);
         assert_eq!(fault(r#"{ "secrets": { "../a": "b" } }"#), Some("secrets"));
         assert_eq!(fault(r#"{ "install_files": ["/etc/passwd"] }"#), Some("install_files"));
+        assert_eq!(fault(r#"{ "packages": ["libpq", "ffmpeg=7.1"] }"#), None);
+        assert_eq!(fault(r#"{ "packages": ["--file=a"] }"#), Some("packages"));
+        assert_eq!(fault(r#"{ "packages": ["other::a"] }"#), Some("packages"));
         assert_eq!(fault(r#"{ "site": "a/../.." }"#), Some("site"));
         assert_eq!(fault(r#"{ "runtime": { "perl": "5" } }"#), Some("runtime"));
     }

@@ -14,27 +14,47 @@ pub struct Runtime {
     pub version_argument: &'static str,
     /// Debian's packages with it.
     pub packages: &'static str,
+    /// The release to use where a repository allows it. It has as many numbers as name a release: `22`, `3.12`.
+    pub default_release: &'static [u32],
 }
 
 impl Runtime {
+    /// Python.
+    pub const PYTHON: Self = Self::new("python", "python3", "--version", "python3-venv", &[3, 12]);
+    /// Node.js.
+    pub const NODE: Self = Self::new("node", "node", "--version", "nodejs npm", &[22]);
+    /// Go.
+    pub const GO: Self = Self::new("go", "go", "version", "golang", &[1, 25]);
+    /// Rust.
+    pub const RUST: Self = Self::new("rust", "cargo", "--version", "cargo", &[1, 95]);
+    /// Ruby.
+    pub const RUBY: Self = Self::new("ruby", "ruby", "--version", "ruby-full ruby-bundler", &[3, 4]);
+    /// PHP.
+    pub const PHP: Self = Self::new("php", "php", "--version", "php-cli php-fpm nginx composer", &[8, 4]);
+    /// Java.
+    pub const JAVA: Self = Self::new("java", "java", "-version", "default-jdk-headless", &[21]);
     /// All runtimes.
-    pub const ALL: [Self; 7] = [
-        Self::new("python", "python3", "--version", "python3-venv"),
-        Self::new("node", "node", "--version", "nodejs npm"),
-        Self::new("go", "go", "version", "golang"),
-        Self::new("rust", "cargo", "--version", "cargo"),
-        Self::new("ruby", "ruby", "--version", "ruby-full ruby-bundler"),
-        Self::new("php", "php", "--version", "php-cli php-fpm nginx composer"),
-        Self::new("java", "java", "-version", "default-jdk-headless"),
-    ];
+    pub const ALL: [Self; 7] =
+        [Self::PYTHON, Self::NODE, Self::GO, Self::RUST, Self::RUBY, Self::PHP, Self::JAVA];
 
     const fn new(
         name: &'static str,
         program: &'static str,
         version_argument: &'static str,
         packages: &'static str,
+        default_release: &'static [u32],
     ) -> Self {
-        Self { name, program, version_argument, packages }
+        Self { name, program, version_argument, packages, default_release }
+    }
+
+    /// Chooses the newest patch of the default release. If the range excludes that, it takes the next release above, which
+    /// the app's author has most likely tried, or else the newest below.
+    #[must_use]
+    pub fn choose<'v>(&self, range: &VersionRange, available: &'v [Vec<u32>]) -> Option<&'v [u32]> {
+        let release = |version: &'v [u32]| &version[..version.len().min(self.default_release.len())];
+        let accepted = || available.iter().map(Vec::as_slice).filter(|version| range.contains(version));
+        let nearest = accepted().map(release).filter(|release| *release >= self.default_release).min();
+        accepted().filter(|version| nearest.is_none_or(|nearest| release(version) == nearest)).max()
     }
 
     /// The runtime with this key.
@@ -55,6 +75,12 @@ impl Runtime {
         let skipped = usize::from(is_java && numbers.first() == Some(&1));
         Some(numbers[skipped..].to_vec()).filter(|numbers| !numbers.is_empty())
     }
+}
+
+/// Writes a version's numbers with dots.
+#[must_use]
+pub fn dotted(numbers: &[u32]) -> String {
+    numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(".")
 }
 
 /// A set of versions, as npm, pip and Bundler write it: `3.12`, `>=3.10, <4`, `^20 || ^22`, `~> 3.2`, `*`.
@@ -136,6 +162,23 @@ fn comparison(operator: &str, version: &str) -> Option<Comparison> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn the_release_nearest_to_the_default_is_chosen() {
+        let available =
+            [[3, 9, 20], [3, 11, 9], [3, 12, 2], [3, 12, 10], [3, 13, 1], [3, 14, 0]].map(Vec::from);
+        for (range, expected) in [
+            ("*", Some("3.12.10")),
+            (">=3.8", Some("3.12.10")),
+            (">=3.13", Some("3.13.1")),
+            ("<3.12", Some("3.11.9")),
+            ("3.12.2", Some("3.12.2")),
+            ("3.10", None),
+        ] {
+            let chosen = Runtime::PYTHON.choose(&range.parse().unwrap(), &available).map(dotted);
+            assert_eq!(chosen.as_deref(), expected, "{range}");
+        }
+    }
 
     #[test]
     fn ranges_are_read_as_package_managers_write_them() {

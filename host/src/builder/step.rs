@@ -1,10 +1,13 @@
-//! Runs one step of a build, and says why it has failed.
+//! Runs the steps of a build, and says why one has failed.
 
-use atoll_bundle::PackError;
+use atoll_bundle::{PackError, remove_tree};
 use std::fmt;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
+use std::time::SystemTime;
 
 /// Why a build has failed. The messages are for the app's developer.
 #[derive(Debug, thiserror::Error)]
@@ -14,9 +17,12 @@ pub(super) enum StepError {
     #[error("{step} can't be started: {source}")]
     Start { step: String, source: io::Error },
     #[error(
-        "it needs {name} {range}, and {found}. Install that on the hosts (Debian: `apt install {packages}`), change `build.runtime`, or set `build.image`"
+        "it needs {name} {range}, and {found}; {cause}. Change `build.runtime`, or install it on the hosts (Debian's own \
+         version: `apt install {packages}`)"
     )]
-    Runtime { name: String, range: String, found: String, packages: &'static str },
+    Runtime { name: &'static str, range: String, found: String, cause: String, packages: &'static str },
+    #[error("{packages} can't be provided: {source}")]
+    Packages { packages: String, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("`{0}` is in `install_files`, but not in the source: create it, or check the ignore files")]
     InstallFile(String),
     #[error("it has made no folder `{0}`, which `static` names")]
@@ -48,4 +54,25 @@ pub(super) fn run(step: &str, command: &mut Command) -> Result<(), StepError> {
         Ok(status) => Err(StepError::Failed { step: step.to_owned(), status }),
         Err(source) => Err(StepError::Start { step: step.to_owned(), source }),
     }
+}
+
+/// Copies a folder's content over that of another one, with times and links.
+pub(super) fn copy(from: &Path, into: &Path) -> Result<(), StepError> {
+    let mut command = Command::new("cp");
+    command.args(["-a", "--reflink=auto", "--remove-destination", "--"]).arg(from.join(".")).arg(into);
+    run("copying files", &mut command)
+}
+
+/// Makes a cached folder the last that [`remove_oldest`] takes.
+pub(super) fn mark_used(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.set_modified(SystemTime::now())
+}
+
+pub(super) fn remove_oldest(folder: &Path, kept: usize) -> io::Result<()> {
+    let used = |entry: io::Result<fs::DirEntry>| {
+        entry.and_then(|entry| Ok((entry.metadata()?.modified()?, entry.path())))
+    };
+    let mut all = fs::read_dir(folder)?.map(used).collect::<io::Result<Vec<_>>>()?;
+    all.sort_unstable();
+    all.iter().rev().skip(kept).try_for_each(|(_, path)| remove_tree(path))
 }

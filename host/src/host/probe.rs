@@ -208,6 +208,7 @@ async fn build(context: &HostContext, folder: &Path, job: &InstanceId) -> io::Re
         data_dir: Some(context.storage.data_dir.clone()),
         first_user_id: None,
         environment: Default::default(),
+        conda_channel: String::new(),
         resources: context.config.builds.resources(),
         cgroups: Some(context.runtime.sandboxes.cgroups.of_org(&atoll_model::OrgName::default_org())),
         is_probe: true,

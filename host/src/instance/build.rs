@@ -53,6 +53,7 @@ impl Instance {
             data_dir: Some(context.runtime.sandboxes.data_dir().to_owned()),
             first_user_id: first_user_id.map_err(|cause| cause.to_string())?,
             environment: context.storage.builds.environment(self.saved.is_isolated, has_sandbox),
+            conda_channel: context.config.builds.conda_channel.clone(),
             resources: context.config.builds.resources(),
             cgroups: Some(self.cgroups()),
             is_probe: false,

@@ -124,8 +124,11 @@ impl Instance {
         environment.extend(self.template_values());
         environment.extend(self.own_variables());
         if let Some((built, path)) = self.saved.spec.built.as_ref().zip(environment.get_mut("PATH")) {
-            let folders =
-                built.path.iter().map(|folder| format!("{}:", self.working_dir().join(folder).display()));
+            let root = self.working_dir();
+            let runtime =
+                Some(root.join(atoll_bundle::RUNTIME_FOLDER).join("bin")).filter(|bin| bin.is_dir());
+            let folders = built.path.iter().map(|folder| root.join(folder)).chain(runtime);
+            let folders = folders.map(|folder| format!("{}:", folder.display()));
             path.insert_str(0, &folders.collect::<String>());
         }
         environment

@@ -21,6 +21,7 @@ mod lost_region;
 pub(crate) mod preview_data;
 pub(crate) mod previews;
 pub(crate) mod program_output;
+pub(crate) mod provided_runtimes;
 pub(crate) mod pushes;
 pub(crate) mod releases;
 pub(crate) mod releasing;

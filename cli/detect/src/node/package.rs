@@ -3,9 +3,10 @@
 use crate::folder::{Folder, join};
 use crate::program::{Program, owned, quoted};
 use crate::version::{self, Releases};
+use atoll_model::runtime::Runtime;
 use serde_json::Value;
 
-const RELEASES: Releases = Releases { default: &[22] };
+const RELEASES: Releases = Releases::of(Runtime::NODE);
 const LOCK_FILES: &[&str] =
     &["pnpm-lock.yaml", "yarn.lock", "package-lock.json", "npm-shrinkwrap.json", "bun.lock", "bun.lockb"];
 /// With these, an installation reads more than `package.json` and the lock file.

@@ -1,6 +1,6 @@
 //! Writes a build's commands as a Dockerfile.
 
-use super::Build;
+use super::{APP_FOLDER, Build};
 
 /// Where pip, uv, Poetry, Yarn and Go keep downloads, and where npm does.
 const CACHES: [&str; 2] = ["/root/.cache", "/root/.npm"];
@@ -11,10 +11,11 @@ impl Build {
     /// It has no `CMD`: the service's `run` is the command.
     #[must_use]
     pub fn dockerfile(&self) -> Option<String> {
-        let mut lines = vec![format!("FROM {}", self.image.as_ref()?), "WORKDIR /app".to_owned()];
+        let mut lines = vec![format!("FROM {}", self.image.as_ref()?), format!("WORKDIR {APP_FOLDER}")];
         lines.extend(self.args.keys().map(|name| format!("ARG {name}")));
         if !self.path.is_empty() {
-            let folders: Vec<String> = self.path.iter().map(|folder| format!("/app/{folder}")).collect();
+            let folders: Vec<String> =
+                self.path.iter().map(|folder| format!("{APP_FOLDER}/{folder}")).collect();
             lines.push(format!("ENV PATH=\"{}:$PATH\"", folders.join(":")));
         }
         let install = self.install.iter().map(|script| self.run_instruction(script));
