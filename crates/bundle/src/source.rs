@@ -21,6 +21,8 @@ pub struct SourceRules {
     pub takes_dotenv: bool,
     /// Whether the build installs dependencies, so that `node_modules` stays out.
     pub installs: bool,
+    /// The manifest, if it stays out, so that a change of a run-time setting builds nothing.
+    pub manifest: Option<PathBuf>,
     /// The Dockerfile, which is packed beside the context.
     pub dockerfile: Option<PathBuf>,
 }
@@ -153,6 +155,7 @@ impl<'a> SourceFilter<'a> {
             _ if name == ".env" && !(self.rules.takes_dotenv && is_committed) => false,
             Match::Whitelist(_) => true,
             Match::None if is_folder && is_installed() => false,
+            Match::None if self.rules.manifest.as_ref() == Some(&place) => false,
             Match::None => {
                 self.docker_keeps(path, &place, is_folder) && self.git_keeps(path, &place, is_folder)
             }
@@ -242,7 +245,7 @@ mod tests {
             tracked,
             takes_dotenv: true,
             installs: true,
-            dockerfile: None,
+            ..SourceRules::default()
         };
         let bundle = pack_source(&top.join("app"), &rules).unwrap();
         let paths = bundle.list.entries().iter().filter_map(|entry| entry.path().strip_prefix("source/"));

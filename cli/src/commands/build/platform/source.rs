@@ -25,10 +25,17 @@ pub(super) async fn pack(
     let (context, dockerfile) = (resolved(&context)?, dockerfile.as_deref().map(resolved).transpose()?);
     let (top, installs, takes_dotenv) =
         (manifest.folder.clone(), build.install.is_some(), manifest.version > 1);
+    // A Dockerfile may copy the manifest, and Docker's context has it.
+    let own_file =
+        Path::new(&manifest.file).file_name().filter(|_| manifest.version > 1 && build.has_commands());
+    let own_file = own_file.map(|name| manifest.folder.join(name));
     let has_dotenv = context.join(".env").is_file();
     let packed = tokio::task::spawn_blocking(move || {
         let of_git = if is_pushed { SourceRules::default() } else { checkout::rules(&top, &context) };
-        pack_source(&context, &SourceRules { takes_dotenv, installs, dockerfile, ..of_git })
+        pack_source(
+            &context,
+            &SourceRules { takes_dotenv, installs, dockerfile, manifest: own_file, ..of_git },
+        )
     });
     let packed = packed.await.map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))?;
     let packed = packed.map_err(|error| {
