@@ -1,5 +1,7 @@
 //! `atoll launch`
 
+mod first_request;
+
 use super::init::{Draft, FILE};
 use super::support::agreed;
 use super::{api, deploy};
@@ -32,7 +34,8 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
         return Ok(());
     }
-    deploy::run(DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() }, global).await
+    deploy::run(DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() }, global).await?;
+    first_request::check(&api(global)?, deploy::parse_manifest(Path::new(FILE))?.app.as_str()).await
 }
 
 async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome {

@@ -85,6 +85,15 @@ pub(super) async fn follow_job(api: &Api, app: &str, id: &str, as_notes: bool) -
     (seen.lines > 0, outcome)
 }
 
+/// Shows an app's last lines on standard error, as far as they can be read.
+pub(super) async fn note_tail(api: &Api, app: &str, tail: u32) {
+    let asked = LogOptions { app: Some(app.to_owned()), tail, ..LogOptions::default() };
+    let view = View { format: Format::Table, labelled: true, times: false, ends: false, as_notes: true };
+    if let Err(failure) = show(api, &asked, view).await {
+        out::note(&failure.what);
+    }
+}
+
 impl LogOptions {
     fn of(args: &LogsArgs, now_ms: u64) -> Outcome<Self> {
         let (mut app, mut service, mut instance) = (None, args.service.clone(), args.instance.clone());

@@ -1,0 +1,143 @@
+//! Requests a launched app's URL. Its default health check is only an open port, so it may answer every visitor with an
+//! error.
+
+use crate::api::{Api, encode};
+use crate::commands::logs;
+use crate::failure::{Failure, Outcome};
+use crate::out;
+use atoll_api_types::apps::AppStatus;
+use atoll_http_client::Client;
+use atoll_identity::crypto_provider;
+use bytes::Bytes;
+use http::header::{ACCEPT, LOCATION};
+use http::{Request, StatusCode, Uri};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REDIRECTS_MAX: usize = 5;
+/// An app may listen before it has connected to its database.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
+const LOG_LINES: u32 = 30;
+
+/// Fails if the app answers with a server error.
+pub(super) async fn check(api: &Api, app: &str) -> Outcome {
+    let status: AppStatus = api.get_as(&format!("/v1/status/{}", encode(app))).await?;
+    let Some(url) = status.urls.first().and_then(|url| url.parse::<Uri>().ok()) else { return Ok(()) };
+    let client = client(&url)?;
+    let mut answer = get(&client, &url).await;
+    for pause in RETRY_PAUSES {
+        if answer.as_ref().is_ok_and(|(_, status)| status.is_server_error()) {
+            tokio::time::sleep(pause).await;
+            answer = get(&client, &url).await;
+        }
+    }
+    match answer {
+        Ok((url, status)) if status.is_server_error() => {
+            out::note(&format!("the last output of {app}:"));
+            logs::note_tail(api, app, LOG_LINES).await;
+            return Err(Failure::failed(format!("{app} is deployed, but {url} answers {status}"))
+                .fix("correct what its output names, and run `atoll deploy`"));
+        }
+        // An API need not have a page at its root.
+        Ok((url, status)) if status.is_client_error() => out::note(&format!("note: {url} answers {status}")),
+        Ok(_) => {}
+        Err(cause) => out::note(&format!("warning: this machine gets no answer from {url}: {cause}")),
+    }
+    Ok(())
+}
+
+/// Follows the redirects that stay at the app. Returns the last URL with its status.
+async fn get(client: &Client, first: &Uri) -> Result<(Uri, StatusCode), String> {
+    let (mut url, mut redirects) = (first.clone(), 0);
+    loop {
+        let request = Request::get(&url).header(ACCEPT, "text/html,*/*").body(Bytes::new());
+        let response = client.send(request.map_err(|error| error.to_string())?, TIMEOUT).await;
+        let response = response.map_err(|error| error.cause())?;
+        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        let next = location.filter(|_| response.status().is_redirection() && redirects < REDIRECTS_MAX);
+        match next.and_then(|location| at_same_origin(first, location)) {
+            Some(next) => (url, redirects) = (next, redirects + 1),
+            None => return Ok((url, response.status())),
+        }
+    }
+}
+
+fn at_same_origin(url: &Uri, location: &str) -> Option<Uri> {
+    let origin = format!("{}://{}", url.scheme()?, url.authority()?);
+    let path = location.strip_prefix(&origin).unwrap_or(location);
+    (path.starts_with('/') && !path.starts_with("//")).then(|| format!("{origin}{path}").parse().ok())?
+}
+
+fn client(url: &Uri) -> Outcome<Client> {
+    let tls = ClientConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions();
+    let tls = tls.map_err(|error| Failure::failed(error.to_string()))?;
+    let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer)).with_no_client_auth();
+    let builder = Client::builder().tls(tls).connect_timeout(CONNECT_TIMEOUT);
+    // Browsers resolve these names themselves (RFC 6761), and not every system does.
+    let is_local = atoll_http_client::host(url).ends_with(".localhost");
+    let loopback = |_, port| async move { Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]) };
+    Ok(if is_local { builder.resolver(loopback) } else { builder }.build())
+}
+
+/// A new app's certificate may be of a private CA, or not be issued yet. The request has no secret, and only its status is
+/// used.
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        crypto_provider().signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_redirects_within_the_app_are_followed() {
+        let url = Uri::from_static("https://shop.example.com:8443/");
+        let next = |location| at_same_origin(&url, location).map(|next| next.to_string());
+        for location in ["/login?next=/", "https://shop.example.com:8443/login?next=/"] {
+            assert_eq!(next(location).as_deref(), Some("https://shop.example.com:8443/login?next=/"));
+        }
+        for location in ["//other.example.com/", "https://shop.example.com:8443@other/", "https://other/"] {
+            assert_eq!(next(location), None, "{location}");
+        }
+    }
+}
