@@ -10,6 +10,7 @@ mod driver;
 mod files;
 mod job_exit;
 mod launch;
+mod mount_points;
 mod network;
 mod output;
 mod program;

@@ -57,6 +57,9 @@ pub(crate) struct Sandbox {
     hidden: PathBuf,
     /// Folders in there that it sees nevertheless.
     seen: Vec<PathBuf>,
+    /// Volumes among those, each with the folder of the app on which it is mounted too.
+    #[serde(default)]
+    mounts: Vec<VolumeMount>,
     /// Folders and files below [`PRIVATE`] that the deploy names. It sees them if its user gets there on the host.
     named: Vec<PathBuf>,
     /// Its `/tmp`.
@@ -69,6 +72,14 @@ pub(crate) struct Sandbox {
     groups: Vec<u32>,
     /// Names the agent of its virtual machine, which runs all commands.
     agent_file: Option<PathBuf>,
+}
+
+/// A volume in the place of a folder of the working directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VolumeMount {
+    pub volume: PathBuf,
+    /// Relative to the working directory.
+    pub path: String,
 }
 
 /// The instance for which a sandbox is made.
@@ -87,6 +98,7 @@ pub(crate) struct SandboxSpec {
     /// The program, if its path is absolute.
     pub program: Option<PathBuf>,
     pub volumes: Vec<PathBuf>,
+    pub mounts: Vec<VolumeMount>,
     /// A program of the platform that it runs, wherever that is installed.
     pub tool: Option<PathBuf>,
     pub resources: Resources,
@@ -344,6 +356,7 @@ impl Sandboxes {
             user,
             hidden: self.data_dir.clone(),
             seen,
+            mounts: occupant.mounts.clone(),
             named: occupant.named(),
             temporary,
             names,
@@ -383,6 +396,7 @@ impl Sandboxes {
             user,
             hidden: self.data_dir.clone(),
             seen: Self::seen(occupant),
+            mounts: occupant.mounts.clone(),
             named: occupant.named(),
             temporary: occupant.temporary.clone(),
             names,
@@ -474,6 +488,7 @@ fn try_one(data_dir: &Path, launcher: &Path) -> Result<(), String> {
         user: USERS_FROM,
         hidden: data_dir.to_owned(),
         seen: Vec::new(),
+        mounts: Vec::new(),
         named: Vec::new(),
         temporary: temporary.clone(),
         names: Vec::new(),
@@ -546,6 +561,7 @@ mod tests {
                 has_bundle: working_dir.starts_with("/data"),
                 program: Some(program.into()),
                 volumes: Vec::new(),
+                mounts: Vec::new(),
                 tool: None,
                 resources: Resources::default(),
                 port: 0,

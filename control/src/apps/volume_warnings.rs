@@ -274,10 +274,16 @@ fn exchanged_volumes(set: &VolumeSet, now: Option<&ServiceSpec>, next: &ServiceS
             old.source.as_ref().filter(|source| new.source.as_ref().is_some_and(|new| new != *source))?;
         Some(format!("with the data that `{source}` has left (a named volume with a new name starts empty)"))
     };
-    let exchanges = Vec::from_iter(next.volumes.iter().filter_map(|new| {
-        let (path, what) = (new.path.as_ref()?, leftover(new).or_else(|| exchange(new))?);
-        Some(format!("the volume `{}` at {path}, {what}", new.name))
-    }));
+    let uncovered = |old: &&Volume| {
+        let is_unmounted = next.volumes.iter().any(|new| new.name == old.name && new.path.is_none());
+        let path = old.path_in_app().filter(|_| is_unmounted)?;
+        Some(format!("the deployed files at {path}, where it had the data of `{}`", old.name))
+    };
+    let exchanges =
+        Vec::from_iter(before.iter().filter_map(uncovered).chain(next.volumes.iter().filter_map(|new| {
+            let (path, what) = (new.path.as_ref()?, leftover(new).or_else(|| exchange(new))?);
+            Some(format!("the volume `{}` at {path}, {what}", new.name))
+        })));
     (!exchanges.is_empty()).then(|| format!("`{}` gets {}", set.cluster.service, exchanges.join(", and ")))
 }
 

@@ -15,6 +15,8 @@ mod digest;
 #[cfg(target_os = "linux")]
 pub mod file_times;
 mod list;
+#[cfg(target_os = "linux")]
+mod mount_point;
 mod pack;
 mod path;
 #[cfg(target_os = "linux")]
@@ -32,6 +34,8 @@ mod unpack;
 pub use batch_head::{batch_head, read_batch_head};
 pub use digest::{Digest, DigestError, Hasher};
 pub use list::{BYTES_MAX, ENTRIES_MAX, Entry, LIST_BYTES_MAX, List, ListError};
+#[cfg(target_os = "linux")]
+pub use mount_point::{fill_volume, mount_point};
 pub use pack::{ContentSource, PackError, PackedBundle, pack, pack_filtered};
 pub use path::{PATH_BYTES_MAX, PathFault};
 #[cfg(target_os = "linux")]

@@ -132,7 +132,7 @@ impl<'r> Folders<'r> {
     }
 }
 
-fn make_folder(above: BorrowedFd<'_>, name: &str) -> io::Result<OwnedFd> {
+pub(crate) fn make_folder(above: BorrowedFd<'_>, name: &str) -> io::Result<OwnedFd> {
     mkdirat(above, name, Mode::RWXU)?;
     let folder = openat(above, name, FOLDER, Mode::empty())?;
     // The mode must not depend on the node's umask: `COPY` keeps it, and an image's user must get in.

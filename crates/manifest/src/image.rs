@@ -1,5 +1,6 @@
 //! Parses `image` and `build`, `[service.NAME.resources]` and `[[service.NAME.volume]]`.
 
+use super::build::APP_FOLDER;
 use super::error::Problems;
 use super::section::Section;
 use crate::keys;
@@ -162,10 +163,12 @@ pub(super) fn read_volumes(
             continue;
         }
         let path = table.string("path", problems).map(|(path, at)| {
-            let misplaced =
-                "only a container sees it elsewhere: this program reads the folder's path from the variable";
-            let fault = if is_container(service) { Volume::path_fault(&path) } else { Some(misplaced) };
-            if let Some(what) = fault {
+            let path = match path.strip_prefix("./").unwrap_or(&path).trim_end_matches('/') {
+                _ if path.starts_with('/') => path,
+                relative if super::build::has_base_image(service) => format!("{APP_FOLDER}/{relative}"),
+                relative => relative.to_owned(),
+            };
+            if let Some(what) = Volume::path_fault_for(&path, is_container(service)) {
                 problems.add(at, &table.path_of("path"), what);
             }
             path
@@ -272,7 +275,11 @@ mod tests {
                 "same `from`",
             ),
             ("[[service.web.volume]]\nname = \"a\"\nsize = \"1KiB\"", "at least 1 MiB"),
-            ("[[service.web.volume]]\nname = \"a\"\npath = \"/a\"", "only a container sees it elsewhere"),
+            ("[[service.web.volume]]\nname = \"a\"\npath = \"/a\"", "a folder among the app's files"),
+            (
+                "volume = [{ name = 'a', path = 'b/c/' }, { name = 'b', path = './b' }]",
+                "`a` is within another volume",
+            ),
             ("[[service.web.volume]]\nname = \"a\"\n[[service.web.volume]]\nname = \"a\"", "two volumes `a`"),
         ] {
             let found = service(&format!("run = [\"./web\"]\n{keys}")).unwrap_err();

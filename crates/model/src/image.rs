@@ -108,7 +108,7 @@ impl Resources {
 pub struct Volume {
     /// Its name, unique in the service.
     pub name: VolumeName,
-    /// Where a container sees it, absolute. Other programs get its path from the variable alone.
+    /// Where a container sees it, absolute; or for another program, the folder of its files that it replaces, relative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// The most that it may hold. A program that writes more is killed, and does not start until there is room.
@@ -148,7 +148,23 @@ impl Volume {
         self.path.clone().unwrap_or_else(|| format!("/volumes/{}", self.name))
     }
 
+    /// The folder of a program's files that it replaces.
+    #[must_use]
+    pub fn path_in_app(&self) -> Option<&str> {
+        self.path.as_deref().filter(|path| !path.starts_with('/'))
+    }
+
     /// What is wrong with its path, if anything.
+    #[must_use]
+    pub fn path_fault_for(path: &str, is_container: bool) -> Option<&'static str> {
+        if is_container {
+            return Self::path_fault(path);
+        }
+        (path.len() > 1024 || !crate::build::is_inside(path))
+            .then_some("without a container, it is a folder among the app's files, such as \"media\"")
+    }
+
+    /// What is wrong with its path in a container, if anything.
     #[must_use]
     pub fn path_fault(path: &str) -> Option<&'static str> {
         let is_clean = path.split('/').skip(1).all(|part| !matches!(part, "" | "." | ".."));

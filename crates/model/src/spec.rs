@@ -33,6 +33,7 @@ use crate::traffic::TrafficSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use utoipa::ToSchema;
 
 /// The number of instances in a region.
@@ -414,6 +415,15 @@ impl ServiceSpec {
             if !paths.insert(path.clone()) {
                 faults.push(("volumes", format!("something else is at `{path}` in the container")));
             }
+        }
+        let in_app = Vec::from_iter(self.mounted_volumes().filter(|volume| volume.path_in_app().is_some()));
+        let contains = |outer: &Volume, inner: &Volume| {
+            let paths = outer.path_in_app().zip(inner.path_in_app());
+            outer.name != inner.name
+                && paths.is_some_and(|(outer, inner)| Path::new(inner).starts_with(outer))
+        };
+        if let Some(inner) = in_app.iter().find(|inner| in_app.iter().any(|outer| contains(outer, inner))) {
+            faults.push(("volumes", format!("the `path` of `{}` is within another volume", inner.name)));
         }
         faults
     }

@@ -444,6 +444,8 @@ export type BuildRecipe = {
   install_files?: string[];
   /** Whether the source bundle's `Dockerfile` is built. Otherwise the commands run in the sandbox. */
   makes_image?: boolean;
+  /** Packages of conda-forge that the app needs, as `name` or `name=version`. */
+  packages?: string[];
   /** Folders that come first in `PATH`. */
   path?: string[];
   /** The range of versions that it needs of each runtime. */
@@ -1975,6 +1977,8 @@ export type NewSecret = {
 
 /** Several secrets that are set together, or not at all. Others stay as they are. */
 export type NewSecrets = {
+  /** Those of them that may be created, but not changed. If one exists with another value, none is set. */
+  create_only?: string[];
   /** Whether the services that use them get new instances, once. */
   restart?: boolean;
   /** The values by the secrets' names. */
@@ -3089,7 +3093,7 @@ export type SharedVolume = {
   from: ServiceName;
   /** The volume's name there. */
   name: VolumeName;
-  /** Where a container sees it, absolute. */
+  /** Where a container sees it, absolute; or for another program, the folder of its files that it replaces, relative. */
   path?: string | null;
   /** Whether a container can only read it. */
   read_only?: boolean;
@@ -3479,7 +3483,7 @@ export type Verdict = {
 export type Volume = {
   /** Its name, unique in the service. */
   name: VolumeName;
-  /** Where a container sees it, absolute. Other programs get its path from the variable alone. */
+  /** Where a container sees it, absolute; or for another program, the folder of its files that it replaces, relative. */
   path?: string | null;
   /** The most that it may hold. A program that writes more is killed, and does not start until there is room. */
   size_bytes?: number | null;

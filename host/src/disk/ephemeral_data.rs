@@ -14,6 +14,7 @@ const SKIPPED: &[&str] = &[
     "site-packages",
     "vendor",
     ".venv",
+    atoll_bundle::RUNTIME_FOLDER,
     ".next",
     ".pki",
     "tmp",
@@ -73,6 +74,10 @@ impl EphemeralData {
         let end =
             UPLOAD_FOLDERS.iter().find_map(|name| Some(format!("/{path}").find(name)? + name.len() - 1))?;
         (!header.is_empty()).then(|| Self { kind: "files in", path: path[..end].to_owned() })
+    }
+
+    pub(crate) fn in_place_of_link(path: &str) -> Self {
+        Self { kind: "a folder over the link to its volume, and keeps", path: path.to_owned() }
     }
 
     pub(crate) fn warning(&self) -> String {

@@ -34,10 +34,14 @@ impl Instance {
             // A folder of the host's own stays.
             () => return,
         };
+        let mount_points = self.mount_points();
         self.inputs.data.search.spawn(async move {
             let mut pause = PAUSE_MIN;
             loop {
                 sleep(pause).await;
+                if let Some(path) = mount_points.replaced_link() {
+                    return EphemeralData::in_place_of_link(path);
+                }
                 let (folders, start) = (folders.clone(), Instant::now());
                 let search = move || folders.iter().find_map(|folder| EphemeralData::find(folder, since_ms));
                 if let Ok(Some(data)) = spawn_blocking(search).await {

@@ -145,6 +145,7 @@ impl Instance {
         let (mounting, progress) = self.mounting().unzip();
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
+        let mount_points = self.mount_points();
         let access = volumes::VolumeAccess::of(&self.saved.spec);
         let (size_limits, mut resize) = (self.volume_limits(), self.volume_resize());
         let (say, said) = watch::channel(String::new());
@@ -196,6 +197,7 @@ impl Instance {
             .await
             .map_err(|full| full.to_string())?;
             let disk_warning = unpack_files(&context, &record, &say).await?;
+            mount_points.check()?;
             if let Some(resize) = resize.as_mut().filter(|_| is_usable) {
                 resize.begin(&say, cancellation).await?;
             }
@@ -214,6 +216,7 @@ impl Instance {
                 Some(prepared) => Some(prepared.adopt_volumes(&say, mounting.as_ref()).await?),
                 None => None,
             };
+            mount_points.prepare().await?;
             let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);
             Ok(Some(Preparation { lock, container, volume_warning, disk_warning }))
         };

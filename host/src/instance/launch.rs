@@ -136,6 +136,7 @@ impl Instance {
                 .filter(|_| has_files)
                 .chain(cache)
                 .collect(),
+            mounts: self.volume_mounts(),
             tool: saved.build.as_ref().map(|_| self.context.runtime.launcher.clone()),
             resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },

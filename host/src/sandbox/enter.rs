@@ -2,11 +2,11 @@
 
 use super::vm::transport::AgentEndpoint;
 use super::vm::{self, Machine};
-use super::{PRIVATE, Sandbox, ownership, syscalls};
+use super::{PRIVATE, Sandbox, VolumeMount, ownership, syscalls};
 use crate::program::{find, start_fault};
 use atoll_process::deferred_env::{next_command, next_environment};
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, open, openat};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, open, openat, openat2};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
 use rustix::process::{Gid, Uid, umask};
@@ -66,6 +66,7 @@ fn lock_in(sandbox: &Sandbox, machine: Option<&Machine>) -> Result<(), String> {
     let groups: Vec<Gid> = sandbox.groups.iter().map(|group| Gid::from_raw(*group)).collect();
     set_thread_groups(&groups).map_err(io::Error::from).map_err(at("its groups"))?;
     see_few_files(sandbox).map_err(at("its files"))?;
+    sandbox.mounts.iter().try_for_each(|mount| mount_volume(&here, mount)).map_err(at("its volumes"))?;
     let image = machine.and_then(|machine| machine.image.as_ref());
     let mut user = image.map_or(sandbox.user, |image| image.root_id);
     let of_guest = at("the files of its microVM, for which the host needs the current `vm.conf`");
@@ -127,6 +128,17 @@ fn see_few_files(sandbox: &Sandbox) -> io::Result<()> {
     let only_own = CString::from(c"hidepid=invisible");
     let _sees_others = mount("proc", "/proc", "proc", flags, only_own.as_c_str()).is_err();
     Ok(())
+}
+
+/// The program owns its working directory, so no link is followed there.
+fn mount_volume(working_dir: &PathBuf, VolumeMount { volume, path }: &VolumeMount) -> io::Result<()> {
+    let (flags, resolve) =
+        (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS);
+    match openat2(held(working_dir)?.0, path, flags, Mode::empty(), resolve) {
+        // A microVM has a link there.
+        Err(Errno::LOOP) => Ok(()),
+        place => put(&held(volume)?.0, &path_of(&place?)),
+    }
 }
 
 fn held(path: &PathBuf) -> io::Result<(OwnedFd, PathBuf)> {

@@ -112,12 +112,24 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     {
         faults.add(at("backup.exclude"), what);
     }
+    if spec.image.is_none()
+        && spec.bundle.is_none()
+        && spec.mounted_volumes().any(|volume| volume.path_in_app().is_some())
+    {
+        faults.add(
+            at("volumes"),
+            "a `path` is a folder among uploaded files: give the service `files` or `build`",
+        );
+    }
     let mut names = BTreeSet::new();
     for (i, volume) in spec.volumes.iter().enumerate().take(Volume::COUNT_MAX) {
         if !names.insert(&volume.name) {
             faults.add(at(&format!("volumes[{i}].name")), format!("there are two volumes `{}`", volume.name));
         }
-        if let Some(what) = volume.path.as_deref().and_then(Volume::path_fault) {
+        // COMPAT(3a0bc0ae): it accepts an absolute path for a program, without effect.
+        let is_absolute = spec.image.is_some() || volume.path_in_app().is_none();
+        if let Some(what) = volume.path.as_deref().and_then(|path| Volume::path_fault_for(path, is_absolute))
+        {
             faults.add(at(&format!("volumes[{i}].path")), what);
         }
         if let Some(what) = volume.size_bytes.and_then(Volume::size_fault) {

@@ -13,7 +13,13 @@ pub(crate) const BUILD: KeyTable = key_table! {
         example: r#"runtime = { python = "3.12" }"#,
         default: "none",
         text: "The versions that the build needs of `python`, `node`, `go`, `rust`, `ruby`, `php` and `java`: a \
-            prefix, a range such as `\">=3.10\"` or `\"^20\"`, or `\"*\"`",
+            prefix, a range such as `\">=3.10\"` or `\"^20\"`, or `\"*\"`. One that the host lacks is \
+            [provided](../guides/apps/builds.md#runtimes-and-packages)",
+    }
+    "packages" {
+        example: r#"packages = ["libpq", "ffmpeg=7"]"#,
+        default: "none",
+        text: "Libraries and programs of conda-forge that the build and the app need",
     }
     "install" {
         example: r#"install = "npm ci""#,
@@ -38,7 +44,7 @@ pub(crate) const BUILD: KeyTable = key_table! {
     }
     "image" {
         example: r#"image = "python:3.12-slim""#,
-        default: "the sandbox, with the host's toolchains",
+        default: "the sandbox",
         text: "The base image in which the service is built and runs",
     }
     "args" {
@@ -375,8 +381,9 @@ pub(crate) const VOLUME: KeyTable = key_table! {
     }
     "path" {
         example: r#"path = "/var/lib/data""#,
-        default: "below `/volumes`",
-        text: "Where a container sees the folder",
+        default: "below `/volumes` in a container",
+        text: "Where a container sees the folder; or, relative, the \
+            [folder of the app](../guides/apps/volumes.md#keep-a-folder-of-the-app) that it replaces",
     }
     "size" {
         example: r#"size = "10GiB""#,

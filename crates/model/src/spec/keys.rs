@@ -436,6 +436,11 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             scope: Scope::OwnHosts,
             field: "shared_volumes",
             is_used: |spec| !spec.shared_volumes.is_empty(),
+        }, Requirement {
+            feature: Feature("volumes-in-app-folder"),
+            scope: Scope::OwnHosts,
+            field: "volumes",
+            is_used: |spec| spec.mounted_volumes().any(|volume| volume.path_in_app().is_some()),
         }],
     }
     "backup" {

@@ -14,7 +14,7 @@ pub struct SharedVolume {
     pub from: ServiceName,
     /// The volume's name there.
     pub name: VolumeName,
-    /// Where a container sees it, absolute.
+    /// Where a container sees it, absolute; or for another program, the folder of its files that it replaces, relative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Whether a container can only read it.
@@ -71,8 +71,8 @@ impl ServiceSpec {
                 "their owner backs these volumes up: give `backup` to that service",
             ),
             (
-                self.image.is_none() && all().any(|shared| shared.read_only || shared.path.is_some()),
-                "only a container can have `read_only` or `path`",
+                self.image.is_none() && all().any(|shared| shared.read_only),
+                "only a container can have `read_only`",
             ),
             (
                 self.release.strategy != Strategy::Immediate
@@ -81,7 +81,8 @@ impl ServiceSpec {
                  with `concurrent_writes`",
             ),
         ];
-        let of_path = || all().find_map(|shared| Volume::path_fault(shared.path.as_deref()?));
+        let of_path =
+            || all().find_map(|shared| Volume::path_fault_for(shared.path.as_deref()?, self.image.is_some()));
         rules.into_iter().find_map(|(applies, fault)| applies.then_some(fault)).or_else(of_path)
     }
 

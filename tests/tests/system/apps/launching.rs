@@ -71,6 +71,89 @@ fn nothing_of_a_running_app_goes_without_a_word() {
 }
 
 #[test]
+fn a_launch_fails_if_the_app_answers_with_errors() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("broken");
+    let handler = "import http.server as h
+def get(self):
+    print('no such table: users', flush=True)
+    self.send_response(302 if self.path == '/' else 500)
+    self.send_header('Location', '/login')
+    self.end_headers()
+h.SimpleHTTPRequestHandler.do_GET = get
+";
+    fs::write(folder.join("serve.py"), format!("{handler}{SERVER}")).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 serve.py $PORT").unwrap();
+    let failed = platform.atoll().run_in(&folder, &["launch", "--yes"]).expect_code(1);
+    for text in
+        ["broken is deployed, but https://broken.localhost", "/login answers 500", "no such table: users"]
+    {
+        assert!(failed.stderr.contains(text), "{failed:?}");
+    }
+}
+
+#[test]
+fn a_folder_of_the_app_is_kept_and_a_variable_builds_nothing() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
+    let manifest = |color: &str| {
+        format!(
+            "manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nrun = ['python3', 'serve.py', '$PORT']\n\
+             public = true\ndrain = '0s'\nenv.COLOR = '{color}'\nbuild.command = 'date +%s%N > built'\n\
+             release_command = ['test', '-f', 'var/media/logos/a']\nvolume = [{{ name = 'media', path = 'var/media' }}]\n"
+        )
+    };
+    let folder = platform.manifest("shop", &manifest("red"));
+    fs::create_dir_all(folder.join("var/media/logos")).unwrap();
+    fs::write(folder.join("var/media/logos/a"), "deployed").unwrap();
+    fs::write(folder.join("serve.py"), SERVER).unwrap();
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments).expect_code(0);
+    let get = |path| platform.curl(&platform.edges()[0], "shop", path).run().text().to_owned();
+    let _deployed = atoll(&["deploy"]);
+    let built = get("/built");
+    assert_eq!(get("/var/media/logos/a"), "deployed");
+    let _written = atoll(&[
+        "exec",
+        "shop/web",
+        "--",
+        "sh",
+        "-c",
+        "rm -r var/media; mkdir -p var/media/logos; printf 'written' > var/media/logos/a",
+    ]);
+
+    fs::write(folder.join("atoll.toml"), manifest("blue")).unwrap();
+    let deployed = atoll(&["deploy"]);
+    assert!(!deployed.stderr.contains("outside a volume"), "{deployed:?}");
+    assert_eq!(atoll(&["exec", "shop/web", "--", "printenv", "COLOR"]).stdout, "blue\n");
+    assert_eq!((get("/var/media/logos/a"), get("/built")), ("written".to_owned(), built));
+
+    let refusal = |from, to, code| {
+        fs::write(folder.join("atoll.toml"), manifest("blue").replace(from, to)).unwrap();
+        platform.atoll().run_in(&folder, &["deploy"]).expect_code(code).stderr
+    };
+    assert!(refusal(", path = 'var/media'", "", 1).contains("the deployed files at var/media"));
+    assert!(refusal("'-f', 'var/media/logos/a'", "'-f', 'absent'", 3).contains("release command"));
+}
+
+#[test]
+fn a_replaced_link_to_a_volume_is_reported() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let manifest = "manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nport = false\nfiles = ['data/']\n\
+                    run = ['sh', '-ec', 'test -f data/seed; rm -r data; mkdir data; exec sleep 999']\n\
+                    volume = [{ name = 'data', path = 'data' }]";
+    let folder = platform.manifest("shop", manifest);
+    fs::create_dir(folder.join("data")).unwrap();
+    fs::write(folder.join("data/seed"), "").unwrap();
+    let atoll = |command| platform.atoll().run_in(&folder, &[command]);
+    let _deployed = atoll("deploy").expect_code(0);
+    wait_until("the host finds it", Duration::from_secs(90), || {
+        atoll("status").stderr.contains("over the link to its volume, and keeps `data` outside a volume")
+    });
+}
+
+#[test]
 fn php_is_served_by_fpm_behind_nginx() {
     require!("basics", "php");
     let platform = Platform::start(Options::regions(&["cdg"]));
