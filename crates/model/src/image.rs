@@ -160,7 +160,7 @@ impl Volume {
         if is_container {
             return Self::path_fault(path);
         }
-        (path.len() > 1024 || !crate::build::is_inside(path))
+        (path.contains(char::is_control) || Self::path_fault(&format!("/{path}")).is_some())
             .then_some("without a container, it is a folder among the app's files, such as \"media\"")
     }
 
