@@ -66,7 +66,7 @@ pub struct NewSecrets {
     #[serde(default = "yes")]
     #[schema(default = true)]
     pub restart: bool,
-    /// Those of them that may be created, but not changed. If one exists with another value, none is set.
+    /// Names of secrets that may be created, but not changed. If one exists with another value, none is set.
     #[serde(default)]
     pub create_only: Vec<String>,
 }

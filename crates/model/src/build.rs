@@ -81,7 +81,7 @@ pub const PATH_RULE: &str =
 /// What [`is_variable`] asks for.
 pub const VARIABLE_RULE: &str = "a variable's name has letters, digits and `_`";
 
-/// What [`is_package`] asks for.
+/// The error message for a name that [`is_package`] refuses.
 pub const PACKAGE_RULE: &str = "expected a package of conda-forge, such as `libpq` or `ffmpeg=7`";
 
 /// Whether this is a package's name, with an optional prefix of its version. It can't be an option, a URL or a channel.

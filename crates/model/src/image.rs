@@ -154,7 +154,7 @@ impl Volume {
         self.path.as_deref().filter(|path| !path.starts_with('/'))
     }
 
-    /// What is wrong with its path, if anything.
+    /// The validation error of a mount path: absolute in a container, and otherwise relative.
     #[must_use]
     pub fn path_fault_for(path: &str, is_container: bool) -> Option<&'static str> {
         if is_container {
@@ -164,7 +164,7 @@ impl Volume {
             .then_some("without a container, it is a folder among the app's files, such as \"media\"")
     }
 
-    /// What is wrong with its path in a container, if anything.
+    /// The validation error of a mount path in a container.
     #[must_use]
     pub fn path_fault(path: &str) -> Option<&'static str> {
         let is_clean = path.split('/').skip(1).all(|part| !matches!(part, "" | "." | ".."));

@@ -19,19 +19,19 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Python.
+    /// The runtime with the key `python`.
     pub const PYTHON: Self = Self::new("python", "python3", "--version", "python3-venv", &[3, 12]);
-    /// Node.js.
+    /// The runtime with the key `node`.
     pub const NODE: Self = Self::new("node", "node", "--version", "nodejs npm", &[22]);
-    /// Go.
+    /// The runtime with the key `go`.
     pub const GO: Self = Self::new("go", "go", "version", "golang", &[1, 25]);
-    /// Rust.
+    /// The runtime with the key `rust`.
     pub const RUST: Self = Self::new("rust", "cargo", "--version", "cargo", &[1, 95]);
-    /// Ruby.
+    /// The runtime with the key `ruby`.
     pub const RUBY: Self = Self::new("ruby", "ruby", "--version", "ruby-full ruby-bundler", &[3, 4]);
-    /// PHP.
+    /// The runtime with the key `php`.
     pub const PHP: Self = Self::new("php", "php", "--version", "php-cli php-fpm nginx composer", &[8, 4]);
-    /// Java.
+    /// The runtime with the key `java`.
     pub const JAVA: Self = Self::new("java", "java", "-version", "default-jdk-headless", &[21]);
     /// All runtimes.
     pub const ALL: [Self; 7] =

@@ -1977,7 +1977,7 @@ export type NewSecret = {
 
 /** Several secrets that are set together, or not at all. Others stay as they are. */
 export type NewSecrets = {
-  /** Those of them that may be created, but not changed. If one exists with another value, none is set. */
+  /** Names of secrets that may be created, but not changed. If one exists with another value, none is set. */
   create_only?: string[];
   /** Whether the services that use them get new instances, once. */
   restart?: boolean;

@@ -1,6 +1,6 @@
 //! Gives a build the runtimes and packages of its recipe: the host's where they fit, and otherwise conda-forge's.
 //!
-//! What the app needs at run time becomes a part of the result. Compilers stay in the app's cache.
+//! Runtime dependencies become a part of the result. Compilers stay in the app's cache.
 
 use super::BuilderTask;
 use super::conda::{Conda, CondaError, Environment};

@@ -21,7 +21,7 @@ pub(super) struct SecretTable {
     by_value: HashMap<String, char>,
     /// The variables that were filled in as plain text, by their values.
     variables: HashMap<String, String>,
-    /// Those of them that have turned out to be secret.
+    /// The variables whose value fills a secret.
     pub(super) secret_variables: BTreeSet<String>,
     gaps: Vec<Gap>,
 }

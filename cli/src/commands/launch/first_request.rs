@@ -85,8 +85,8 @@ fn client(url: &Uri) -> Outcome<Client> {
     Ok(if is_local { builder.resolver(loopback) } else { builder }.build())
 }
 
-/// A new app's certificate may be of a private CA, or not be issued yet. The request has no secret, and only its status is
-/// used.
+/// A verifier that accepts any certificate: a new app's may be of a private CA, or not be issued yet.
+/// The request has no secret, and only its status is used.
 #[derive(Debug)]
 struct AnyServer;
 
