@@ -6,6 +6,8 @@ pub trait SourceFolder {
     fn read(&self, path: &str) -> Option<String>;
     /// What is at a path.
     fn kind(&self, path: &str) -> PathKind;
+    /// The relative form of a path such as `$PWD/data` or `../shop/data`, if it leads into this folder.
+    fn relative(&self, path: &str) -> Option<String>;
     /// An environment variable.
     fn variable(&self, name: &str) -> Option<String>;
 }

@@ -24,6 +24,10 @@ impl SourceFolder for Files<'_> {
         }
     }
 
+    fn relative(&self, path: &str) -> Option<String> {
+        path.strip_prefix("/project/").map(str::to_owned)
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         self.read(&format!("${name}"))
     }

@@ -2,7 +2,7 @@
 
 use super::variables::Variables;
 use super::{dotenv, keys, merge};
-use crate::folder::{join, parent};
+use crate::folder::{is_within, join, parent};
 use crate::notes::{FILE_LINES, Notes};
 use crate::tree::{Entry, Fields, LocatedText, Node, Value, read_yaml};
 use crate::{DeployedApp, ImportError, Options, PathKind, SourceFolder};
@@ -45,9 +45,13 @@ impl<'a> Project<'a> {
         Self { folder, deployed, variables, secrets, configs, volume_names, bases, loads: 0 }
     }
 
-    /// A path in some line, from the source file's folder.
+    /// A path in some line, from the source file's folder. It identifies a volume, so each folder has one spelling.
     pub(super) fn path(&self, line: usize, path: &str) -> String {
-        join(self.bases.get(&(line - line % FILE_LINES)).map_or(".", String::as_str), path)
+        let path = join(self.bases.get(&(line - line % FILE_LINES)).map_or(".", String::as_str), path);
+        if is_within(&path, ".") {
+            return path;
+        }
+        self.folder.relative(&path).map_or(path, |relative| join(".", &relative))
     }
 
     /// Reads the source, merged with its overrides and with the files that it includes.

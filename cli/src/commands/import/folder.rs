@@ -43,6 +43,16 @@ impl SourceFolder for LocalFolder<'_> {
         if is_empty { PathKind::EmptyFolder } else { PathKind::Folder }
     }
 
+    fn relative(&self, path: &str) -> Option<String> {
+        let (path, root) = (self.path(path), absolute(self.path));
+        // Below `/`, the paths of the host's own files would pass for those of the project.
+        root.parent()?;
+        let (existing, resolved) =
+            path.ancestors().find_map(|part| Some((part, part.canonicalize().ok()?)))?;
+        let resolved = resolved.join(path.strip_prefix(existing).ok()?);
+        resolved.strip_prefix(root).ok()?.to_str().map(str::to_owned)
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
@@ -77,6 +87,19 @@ mod tests {
         );
         std::fs::write(folder.path().join("a"), "").unwrap();
         assert_eq!(kind("."), PathKind::Folder);
+    }
+
+    #[test]
+    fn a_path_that_leads_into_the_folder_has_a_relative_form() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("shop");
+        std::fs::create_dir(&path).unwrap();
+        std::os::unix::fs::symlink(&path, parent.path().join("link")).unwrap();
+        let folder = LocalFolder { path: &path, hides_dockerfile: false };
+        for spelling in [path.join("data/db").to_str().unwrap(), "../shop/data/db", "../link/data/db"] {
+            assert_eq!(folder.relative(spelling).as_deref(), Some("data/db"), "{spelling}");
+        }
+        assert_eq!(folder.relative("../other/data"), None);
     }
 
     #[test]
