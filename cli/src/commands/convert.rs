@@ -49,6 +49,10 @@ fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
             "callers no longer come from 127.0.0.1, so its rules and passwords must admit them",
         ),
         (
+            spec.protocol.accepts_connections(),
+            "within its instances, its own name leads to the instance's address: to call itself by name, it must listen on 0.0.0.0",
+        ),
+        (
             spec.public,
             "it must trust X-Forwarded-* from 198.18.0.3; gunicorn and uvicorn do, unless you have set their list",
         ),

@@ -33,6 +33,12 @@ impl EngineError {
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { status: StatusCode::NOT_FOUND, .. })
     }
+
+    /// Whether a command was refused because of its container's state. Podman answers that with 500, and Docker with 409.
+    pub(crate) fn is_not_running(&self) -> bool {
+        let causes = ["container state improper", "is not running"];
+        matches!(self, Self::Refused { message, .. } if causes.iter().any(|cause| message.ends_with(cause)))
+    }
 }
 
 /// Where podman or Docker listens.

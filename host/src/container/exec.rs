@@ -27,7 +27,10 @@ pub(crate) async fn exec(
     timeout_ms: u64,
 ) -> Result<Vec<u8>, CheckError> {
     let name = words.first().cloned().unwrap_or_default();
-    let failed = |cause: EngineError| CheckError::Exec(format!("cannot run `{name}`: {cause}"));
+    let failed = |cause: EngineError| match cause.is_not_running() {
+        true => CheckError::Exec("its container is not running yet".to_owned()),
+        false => CheckError::Exec(format!("cannot run `{name}`: {cause}")),
+    };
     let wanted = json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": words });
     let id = &create(engine, container, &wanted).await.map_err(failed)?;
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
