@@ -7,8 +7,8 @@ mod container;
 mod context;
 mod data_watch;
 mod driver;
+mod exit_record;
 mod files;
-mod job_exit;
 mod launch;
 mod mount_points;
 mod network;
@@ -131,7 +131,10 @@ impl Instance {
             .inc_by(u64::from(program.is_some()) + u64::from(sidecar.is_some()));
         if program.is_none() && saved.program.is_some() {
             saved.program_was_lost();
-            saved.last_exit = saved.last_exit.take().map(|exit| job_exit::as_recorded(&folder, exit));
+            saved.last_exit = saved.last_exit.take().map(|exit| exit_record::as_recorded(&folder, exit));
+            let is_own_exit = saved.kill_at_ms.is_none();
+            saved.is_terminal = is_own_exit
+                && saved.last_exit.as_ref().is_some_and(|exit| exit.is_terminal(saved.spec.restart));
         }
         let policy = policy_of(&saved, &checks, &context.config);
         // The clock may have been set back.
@@ -149,6 +152,7 @@ impl Instance {
             sidecar: sidecar.as_ref().map(|process| (process.pid(), saved.sidecar_address.clone())),
             restarts: saved.restarts,
             last_exit: saved.last_exit.clone(),
+            is_terminal: saved.is_terminal,
             sleep: saved.sleep,
             takes_over: saved.takes_over,
         };
@@ -399,6 +403,7 @@ fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Polic
         checks: checks.iter().map(timing_of).collect(),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,
         once: saved.is_job,
+        restart: saved.spec.restart,
     }
 }
 

@@ -81,6 +81,9 @@ pub(crate) struct InstanceRecord {
     pub restarts: u32,
     /// How the program ended last.
     pub last_exit: Option<Exit>,
+    /// Whether its restart policy leaves the program stopped, also after a reboot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_terminal: bool,
     /// The first process of its container, or of its isolated network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<SavedProcess>,
@@ -183,6 +186,7 @@ impl InstanceRecord {
             sidecar_address: String::new(),
             restarts: 0,
             last_exit: None,
+            is_terminal: false,
             container: None,
             is_isolated: false,
             container_folders: Vec::new(),

@@ -11,6 +11,7 @@ mod sidecar;
 mod sleep;
 mod view;
 
+use atoll_model::RestartPolicy;
 use atoll_routing::Backoff;
 pub(crate) use events::{Action, Event, ProcessKind};
 use handover::Handover;
@@ -51,6 +52,8 @@ pub(crate) struct Policy {
     pub calls: bool,
     /// Whether the program is a job, which runs once to its end.
     pub once: bool,
+    /// The restart policy of a program that is no job.
+    pub restart: RestartPolicy,
 }
 
 /// How long the sidecar holds a request while the program starts. The program gets as long.
@@ -65,7 +68,7 @@ pub(crate) struct HoldTimes {
 /// The state that control wants for the instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DesiredState {
-    /// Running. The instance is restarted if it exits.
+    /// Running. If the program exits, its restart policy applies.
     Run,
     /// Finish the open requests, then stop.
     Drain,
@@ -94,6 +97,17 @@ pub(crate) struct Exit {
     pub oom_kill: String,
 }
 
+impl Exit {
+    /// Whether `policy` leaves the program stopped. One whose status is unknown was interrupted, as by a killed recorder.
+    pub(crate) const fn is_terminal(&self, policy: RestartPolicy) -> bool {
+        match policy {
+            RestartPolicy::Always => false,
+            RestartPolicy::OnFailure => self.status == 0,
+            RestartPolicy::Never => self.status >= 0 || self.signal != 0,
+        }
+    }
+}
+
 /// What an earlier run of the host left running.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct AdoptedProcesses {
@@ -115,6 +129,8 @@ pub(crate) struct AdoptedProcesses {
     pub restarts: u32,
     /// How the program ended last.
     pub last_exit: Option<Exit>,
+    /// Whether its restart policy leaves the program stopped.
+    pub is_terminal: bool,
     pub sleep: Sleep,
     /// Whether the instance takes over existing volumes, and has not served yet.
     pub takes_over: bool,
@@ -167,7 +183,7 @@ pub(crate) struct Supervisor {
     /// The last start whose program was healthy, or is known not to be.
     judged: u32,
     reported: Option<View>,
-    /// Whether a job has ended.
+    /// Whether the program has ended, and is not started again: it is a job, or its restart policy says so.
     done: bool,
     finished: bool,
 }
@@ -212,7 +228,8 @@ impl Supervisor {
         if left.takes_over {
             core.handover = Handover::Preparing;
         }
-        core.done = core.policy.once && core.last_exit.is_some() && left.program.is_none();
+        core.done =
+            (core.policy.once || left.is_terminal) && core.last_exit.is_some() && left.program.is_none();
         if let Some((pid, port, started_ms)) = left.program {
             (core.run, core.judged) = (1, u32::from(left.healthy));
             core.started_ms = started_ms;
@@ -238,7 +255,8 @@ impl Supervisor {
 
     /// Sets how long a check may get no answer before the program is restarted.
     pub(crate) fn set_liveness_timeout(&mut self, timeout_ms: Option<Millis>) {
-        self.liveness.timeout_ms = timeout_ms.filter(|_| !self.policy.once);
+        self.liveness.timeout_ms =
+            timeout_ms.filter(|_| !self.policy.once && self.policy.restart != RestartPolicy::Never);
     }
 
     /// Whether a check of the running program fails.
@@ -312,6 +330,18 @@ impl Supervisor {
     #[must_use]
     pub(crate) fn checks_pass(&self) -> bool {
         matches!(&self.program, Program::Running(running) if running.health.passes())
+    }
+
+    /// Whether the program passes its checks, or has completed, which makes them moot.
+    #[must_use]
+    pub(crate) fn is_ready(&self) -> bool {
+        self.checks_pass()
+            || (self.is_terminal() && self.last_exit.as_ref().is_some_and(|exit| exit.status == 0))
+    }
+
+    /// Whether the restart policy leaves the program stopped.
+    const fn is_terminal(&self) -> bool {
+        self.done && !self.policy.once
     }
 
     /// The instance's sleep, to be told to the sidecar and kept.
@@ -391,7 +421,8 @@ impl Supervisor {
 
     fn ended(&mut self, now: Millis, exit: Exit, port_taken: bool, actions: &mut Vec<Action>) {
         let before = std::mem::replace(&mut self.program, Program::Idle);
-        if self.policy.once {
+        let is_own_exit = matches!(before, Program::Running(_));
+        if self.policy.once || (is_own_exit && exit.is_terminal(self.policy.restart)) {
             self.last_exit = Some(exit);
             self.done = true;
             return;
@@ -434,7 +465,7 @@ impl Supervisor {
         if matches!(self.program, Program::Running(_)) {
             self.handover.started(now + self.hold.handover_ms);
         }
-        if self.handover.settle(now, self.checks_pass()) {
+        if self.handover.settle(now, self.is_ready()) {
             actions.push(Action::TellSidecar);
         }
         match self.goal() {

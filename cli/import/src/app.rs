@@ -199,6 +199,7 @@ pub(crate) struct Service {
     /// Makes it a cron job.
     pub(crate) schedule: Option<&'static str>,
     pub(crate) stop_timeout_ms: Option<u64>,
+    pub(crate) restart: atoll_model::RestartPolicy,
     pub(crate) strategy: Option<&'static str>,
     pub(crate) remarks: Vec<Remark>,
 }

@@ -17,6 +17,7 @@ mod ports;
 mod project;
 mod release;
 mod resources;
+mod restart;
 mod secret_files;
 mod secret_names;
 mod secret_table;
@@ -57,10 +58,8 @@ struct Draft {
     release_needs: Vec<String>,
     /// Whether the file turns off its image's health check.
     disables_check: bool,
-    /// Whether Compose starts it again after it has ended well.
-    restarts: bool,
-    /// The line of a `restart` that says otherwise.
-    restart_line: Option<usize>,
+    /// `None` if the file names no policy.
+    restart: Option<restart::RestartSetting>,
     networks: BTreeSet<String>,
     /// The text of the files that it mounts.
     mounted_text: String,
@@ -75,6 +74,11 @@ impl Draft {
 
     fn name_in_source(&self) -> &str {
         self.hosts.first().map_or("", |host| &host.text)
+    }
+
+    /// Whether Compose restarts it after it has exited with status 0.
+    fn always_restarts(&self) -> bool {
+        self.restart.as_ref().is_some_and(|setting| setting.policy.is_always())
     }
 
     /// The words of its entrypoint and its command.
@@ -127,6 +131,7 @@ fn read_project(
         commands::finish(draft, &project.variables.secrets, notes);
     }
     let start_first = order::start_first(&drafts, notes);
+    restart::settle(&mut drafts, notes);
     release::convert(&mut drafts, notes);
     order::add_calls(&mut drafts, notes);
     let secrets = secrets::finish(&mut drafts, project, &name, notes);

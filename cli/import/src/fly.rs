@@ -11,6 +11,7 @@ use crate::notes::Notes;
 use crate::secrets::is_secret;
 use crate::tree::{Entry, Fields, LocatedText, Node, Value, read_toml, read_yaml};
 use atoll_manifest::Build;
+use atoll_model::RestartPolicy;
 use listener::Listener;
 
 /// Keys at the top without a counterpart, and why. An empty reason: Atoll does so anyway.
@@ -70,7 +71,7 @@ pub(crate) fn read(text: &str, file: &str, notes: &mut Notes) -> Result<App, Imp
     deploy(root.table("deploy", notes), &mut app.services, default, notes);
     machine::mounts(&mut root, &mut app.services, default, notes);
     machine::files(&mut root, &mut app.services, notes);
-    restarts(&mut root, notes);
+    restarts(&mut root, &mut app.services, notes);
     machine::sizes(&mut root, &mut app.services, notes);
     build(root.take("build"), &mut app.services, notes);
     if let [service] = app.services.as_mut_slice()
@@ -215,13 +216,19 @@ fn stopping(root: &mut Fields, services: &mut [Service], notes: &mut Notes) {
 }
 
 /// `[[restart]]`
-fn restarts(root: &mut Fields, notes: &mut Notes) {
+fn restarts(root: &mut Fields, services: &mut [Service], notes: &mut Notes) {
     for mut restart in root.tables("restart", notes) {
-        let what = "Atoll starts a program again whenever it ends, without a limit";
-        if let Some(policy) = restart.text("policy").filter(|policy| policy.text != "always") {
-            notes.lost(policy.line, &restart.path_of("policy"), what);
+        let (names, line) = (names(&mut restart), restart.line);
+        let policy = restart.parsed("policy", notes, RestartPolicy::from_name).unwrap_or_default();
+        for service in services.iter_mut().filter(|service| names.is_empty() || names.contains(&service.name))
+        {
+            if !service.listens {
+                service.restart = policy;
+            } else if !policy.is_always() {
+                notes.lost(line, &restart.path_of("policy"), "a service that listens is always restarted");
+            }
         }
-        restart.finish(&[("retries", what), ("processes", "")], notes);
+        restart.finish(&[("retries", "the number of restarts has no limit")], notes);
     }
 }
 

@@ -130,6 +130,9 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if !service.calls.is_empty() {
         let _ = writeln!(text, "calls = {}", list(&service.calls));
     }
+    if !service.restart.is_always() {
+        let _ = writeln!(text, "restart = \"{}\"", service.restart.as_str());
+    }
     if let Some(ms) = service.stop_timeout_ms {
         let _ = writeln!(text, "stop_timeout = \"{}\"", duration::text(ms.min(3_600_000)));
     }

@@ -317,8 +317,11 @@ pub(super) fn for_people(rows: &mut [Value]) {
             row.insert("state".to_owned(), "crashing".into());
             row.insert("detail".to_owned(), text.into());
         }
-        if row.get("asleep") == Some(&Value::Bool(true)) {
-            row.insert("state".to_owned(), "asleep".into());
+        let is_healthy = row.get("state").is_some_and(|state| state == "healthy");
+        for state in ["asleep", "completed"] {
+            if is_healthy && row.get(state) == Some(&Value::Bool(true)) {
+                row.insert("state".to_owned(), state.into());
+            }
         }
         if let Some(text) = row.get("regions").and_then(Value::as_object).map(counts) {
             row.insert("regions".to_owned(), Value::String(text));

@@ -149,6 +149,9 @@ pub struct InstanceView {
     pub detail: String,
     /// Whether its program is stopped until a request comes. Its state is `healthy` then.
     pub asleep: bool,
+    /// Whether its program has exited with status 0, and its `restart` leaves it stopped. Its state is `healthy` then.
+    #[serde(default)]
+    pub completed: bool,
     /// What separates its program from others on the host: `container`, `vm`, `sandbox` (a user, files and limits of its own),
     /// `none`, or null if the host has not said.
     pub separated: Option<String>,

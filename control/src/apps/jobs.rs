@@ -210,6 +210,7 @@ fn spec_of(job: &Job, of: &ServiceSpec) -> ServiceSpec {
         shared_volumes: Vec::new(),
         // It has no requests to finish.
         drain_ms: 0,
+        restart: atoll_model::RestartPolicy::default(),
         ..of.clone()
     }
 }

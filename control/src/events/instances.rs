@@ -30,6 +30,13 @@ impl InstanceWatcher {
             let exit_ms = |seen: &ObservedInstance| seen.facts.last_exit.as_ref().map(|exit| exit.at_ms);
             let exit =
                 seen.facts.last_exit.as_ref().filter(|exit| before.and_then(exit_ms) != Some(exit.at_ms));
+            if seen.is_completed() {
+                self.failing.remove(&id);
+                if exit.is_some() && before.is_some() {
+                    add(now_ms, EventKind::Health, EventLevel::Info, "completed");
+                }
+                continue;
+            }
             if let Some(exit) = exit {
                 let (kind, message) = describe(exit);
                 // The host's clock may be ahead, and an event of the future would never expire.

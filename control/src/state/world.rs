@@ -178,6 +178,16 @@ impl ObservedInstance {
             && self.since.is_none_or(|since| now - since >= Duration::from_millis(min_healthy_ms))
     }
 
+    /// Whether its program has exited with status 0, and is not restarted.
+    pub(crate) fn is_completed(&self) -> bool {
+        self.facts.terminal && self.facts.last_exit.as_ref().is_some_and(|exit| exit.status == 0)
+    }
+
+    /// Whether its program has failed, and is not restarted.
+    pub(crate) fn has_failed_permanently(&self) -> bool {
+        self.facts.terminal && !self.is_completed()
+    }
+
     /// Whether its host does not have the data of its volumes, so that it does not start.
     #[must_use]
     pub(crate) fn lacks_volumes(&self) -> bool {

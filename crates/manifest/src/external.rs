@@ -34,6 +34,7 @@ const OF_PROGRAMS: &[&str] = &[
     "egress_via",
     "drain",
     "stop_timeout",
+    "restart",
     "min_healthy_time",
     "schedule",
     "time_zone",

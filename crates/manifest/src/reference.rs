@@ -157,6 +157,7 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "static" => place.replace("run = [\"./web\"]\n", ""),
                 "spa" | "keep_assets" => place.replace("run = [\"./web\"]", "static = \"dist\""),
                 "ports" => place.replace('@', "@\nport = 8080"),
+                "restart" => place.replace('@', "@\nport = false"),
                 "port" if row.example.contains('"') => with_ports(place),
                 "max" => place.replace("min = 1", "min = 6"),
                 "time_zone" => place.replace('@', "@\nschedule = \"0 0 * * *\""),

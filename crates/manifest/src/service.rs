@@ -25,6 +25,7 @@ use atoll_model::names::RegionName;
 use atoll_model::protocol::{AppProtocol, Protocol};
 use atoll_model::release::Strategy;
 use atoll_model::schedule::{Schedule, ScheduleError, TIME_ZONE_DEFAULT};
+use atoll_model::spec::restart::RestartPolicy;
 use atoll_model::spec::{Check, CheckKind, Scale, ServiceSpec, keys};
 use atoll_model::telemetry::TelemetrySpec;
 use atoll_model::traffic::TrafficSpec;
@@ -171,6 +172,7 @@ pub(super) fn read(
         public: public?,
         drain_ms: drain_ms?,
         stop_timeout_ms,
+        restart: read_restart(table, problems),
         stop_signal: (!image::is_container(table))
             .then(|| table.string("stop_signal", problems).map(|(name, _)| name))
             .flatten(),
@@ -235,6 +237,14 @@ pub(super) fn read(
     ports::check(table, &spec, problems);
     container::check(table, &spec, problems);
     Some(spec)
+}
+
+fn read_restart(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> RestartPolicy {
+    let Some((name, at)) = table.string("restart", problems) else { return RestartPolicy::default() };
+    RestartPolicy::from_name(&name).unwrap_or_else(|| {
+        problems.add(at, &table.path_of("restart"), "expected \"always\", \"on-failure\" or \"never\"");
+        RestartPolicy::default()
+    })
 }
 
 /// Reports settings that a service without HTTP can't have.

@@ -113,6 +113,7 @@ pub use selector::Selector;
 pub use share::Share;
 pub use spec::container::{self, ContainerSpec};
 pub use spec::port::NamedPort;
+pub use spec::restart::RestartPolicy;
 pub use spec::shared_volume::SharedVolume;
 pub use spec::{Bundle, Check, CheckKind, HttpCheck, Scale, ServiceSpec};
 pub use tag::ClientTag;

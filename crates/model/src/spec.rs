@@ -4,12 +4,14 @@ pub mod container;
 pub mod key;
 pub mod keys;
 pub mod port;
+pub mod restart;
 pub mod secrets;
 pub mod shared_volume;
 
 use self::container::ContainerSpec;
 use self::key::ServiceKey;
 use self::port::NamedPort;
+use self::restart::RestartPolicy;
 use self::shared_volume::SharedVolume;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
@@ -209,6 +211,9 @@ pub struct ServiceSpec {
     /// The signal that stops a program without an image, in place of SIGTERM. A container's is in `container`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
+    /// Whether a program without a port is restarted when it exits.
+    #[serde(default, skip_serializing_if = "RestartPolicy::is_always")]
+    pub restart: RestartPolicy,
     /// The hosts on which its instances and jobs may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_selector: Option<crate::Selector>,
@@ -507,6 +512,14 @@ impl ServiceSpec {
                 "stop_signal",
                 self.stop_signal.is_some() && (self.is_external() || self.image.is_some()),
                 "this field is for a program that a host runs without an image",
+            ),
+            ("restart", is_job && !self.restart.is_always(), job),
+            (
+                "restart",
+                !is_job
+                    && !self.restart.is_always()
+                    && (self.protocol != Protocol::None || !self.ports.is_empty()),
+                "a service that listens is always restarted: set `port = false`",
             ),
             ("min_healthy_time", is_job && self.min_healthy_ms.is_some(), job),
             ("scale", is_job && !self.scaling.is_default(), job),

@@ -1641,6 +1641,8 @@ export type InstanceView = {
   asleep: boolean;
   /** Whether it has stayed healthy for its service's `min_healthy_time`. */
   available?: boolean | null;
+  /** Whether its program has exited with status 0, and its `restart` leaves it stopped. Its state is `healthy` then. */
+  completed?: boolean;
   /** Set while the program keeps exiting: more than once, and again within the last minute. */
   crashing?: CrashView | null;
   /** Why the instance is not healthy. */
@@ -2571,6 +2573,9 @@ export type Resources = {
   processes?: number | null;
 };
 
+/** Whether a host restarts a program that has exited by itself. */
+export type RestartPolicy = "always" | "on-failure" | "never";
+
 /** The services to restart. */
 export type RestartWish = {
   /** A single service; by default, every service of the app. */
@@ -2925,6 +2930,8 @@ export type ServiceSpec = {
   release_command?: string[];
   /** What an instance may use of its host. */
   resources?: Resources;
+  /** Whether a program without a port is restarted when it exits. */
+  restart?: RestartPolicy;
   /** Program and arguments; `$NAME`, `${NAME}` and `$$` are expanded by the host. */
   run: string[];
   /** What decides about the number of instances, besides requests. */

@@ -41,7 +41,7 @@
         </a>
       </td>
       <td>
-        <Badge state={instance.asleep ? "asleep" : instance.state} />
+        <Badge state={instance.asleep ? "asleep" : instance.completed ? "completed" : instance.state} />
         <small>{instance.detail}</small>
       </td>
       <td>{instance.service}</td>

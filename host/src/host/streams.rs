@@ -27,6 +27,12 @@ impl HostView {
         if shown.view.asleep {
             return Err("it sleeps: the next request wakes it".to_owned());
         }
+        if shown.view.terminal {
+            return Err(
+                "its program has exited, and is not restarted: `atoll run` starts a command as a job"
+                    .to_owned(),
+            );
+        }
         if shown.view.pid == 0 {
             return Err(format!("its program does not run now; it is {}", shown.view.state.as_str()));
         }

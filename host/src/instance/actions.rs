@@ -130,6 +130,7 @@ impl Instance {
         self.saved.started_ms = view.started_ms;
         self.saved.restarts = view.restarts;
         self.saved.last_exit.clone_from(&view.last_exit);
+        self.saved.is_terminal = view.terminal && !self.program.ended_in_shutdown;
         self.show(&view);
         self.keep().await;
     }

@@ -3,7 +3,7 @@
 use super::container::GuestContainer;
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
-use super::{INSTANCE_VARIABLE, Instance, Report, driver, job_exit};
+use super::{INSTANCE_VARIABLE, Instance, Report, driver, exit_record};
 use crate::cgroups::{HOST_OUT_OF_MEMORY, OomCause};
 use crate::check::Target;
 use crate::container::over_memory;
@@ -16,6 +16,7 @@ use crate::procfs;
 use crate::state::InstanceRecord;
 use crate::streams::Isolation;
 use crate::supervisor::{Event, Exit, State, View};
+use crate::systemd;
 use atoll_model::{ClusterName, Protocol};
 use atoll_process::clock;
 use atoll_wire::record::exit::StartFailure;
@@ -42,6 +43,8 @@ pub(super) struct ProgramState {
     pub(super) stop_until: Option<Instant>,
     /// Whether the running program has got SIGKILL.
     pub(super) is_killed: bool,
+    /// Whether it ended while the machine shut down. That exit was not its own, so it runs again after the boot.
+    pub(super) ended_in_shutdown: bool,
     pub(super) size_watch: Option<SizeWatch>,
     pub(super) volume_watch: Option<tokio_util::sync::DropGuard>,
 }
@@ -69,6 +72,7 @@ impl ProgramState {
             guest: None,
             stop_until: None,
             is_killed: false,
+            ended_in_shutdown: false,
             size_watch: None,
             volume_watch: None,
         }
@@ -83,6 +87,10 @@ impl Instance {
     pub(super) async fn start_program(&mut self) -> Event {
         self.output.mark = self.output.log.mark();
         self.saved.kill_at_ms = None;
+        if let Err(cause) = self.clear_exit_record().await {
+            let message = format!("the record of its last exit can't be removed: {cause}");
+            return self.start_failed(StartError { code: StartFailure::Other, message });
+        }
         let start_ms = clock::unix_ms();
         match driver::of(self.next_class()).start(self).await {
             Ok(process) => {
@@ -264,11 +272,12 @@ impl Instance {
         if self.saved.build.is_some() {
             return self.finish_build(exit, exceeded_memory);
         }
-        if !self.saved.is_job {
+        if self.exit_recorder().is_none() {
             return Event::Exited { exit, port_taken };
         }
+        self.program.ended_in_shutdown = !self.saved.is_job && systemd::is_shutting_down().await;
         let (folder, unrecorded) = (self.folder.clone(), exit.clone());
-        let recorded = tokio::task::spawn_blocking(move || job_exit::as_recorded(&folder, exit)).await;
+        let recorded = tokio::task::spawn_blocking(move || exit_record::as_recorded(&folder, exit)).await;
         Event::Exited { exit: recorded.unwrap_or(unrecorded), port_taken }
     }
 }

@@ -33,6 +33,7 @@ impl Instance {
             zone: self.context.location.zone.clone(),
             volumes: self.volume_state(view).into(),
             holding: view.holding,
+            terminal: view.terminal,
             last_kill: saved
                 .last_kill
                 .map(|kill| record::Kill { at_ms: kill.at_ms, stop_timeout_ms: kill.stop_timeout_ms }),

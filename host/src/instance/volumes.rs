@@ -180,7 +180,7 @@ impl Instance {
 
     /// Notes on the disk that a move can't be undone any more, before the first request reaches the program.
     pub(super) async fn end_volume_trial(&mut self) {
-        let serves = self.inputs.is_on_trial && self.supervisor.checks_pass();
+        let serves = self.inputs.is_on_trial && self.supervisor.is_ready();
         let Some(set) = self.saved.volumes.clone().filter(|_| serves) else { return };
         let volumes = Arc::clone(&self.context.storage.volumes);
         match tokio::task::spawn_blocking(move || volumes.end_trial(&set)).await {

@@ -14,6 +14,7 @@ fn policy() -> Policy {
         checks: vec![timing],
         calls: false,
         once: false,
+        restart: RestartPolicy::Always,
     }
 }
 
@@ -321,6 +322,7 @@ fn a_crashed_sidecar_starts_at_once_and_then_later_and_later() {
 #[test]
 fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
     let left = AdoptedProcesses {
+        is_terminal: false,
         program: Some((7, 4000, 1)),
         kill_in_ms: None,
         healthy: true,
@@ -407,6 +409,48 @@ fn a_program_that_calls_waits_for_its_sidecar() {
     world.tell(said(true));
     world.pass(1_000);
     assert_eq!((world.starts, world.state()), (2, State::Healthy));
+}
+
+fn worker(restart: RestartPolicy, left: AdoptedProcesses) -> World {
+    let policy = Policy { restart, checks: Vec::new(), ..policy() };
+    let mut world = World::of(Supervisor::adopt(policy, DesiredState::Run, 0, left));
+    world.listening();
+    world
+}
+
+#[test]
+fn the_restart_policy_decides_after_the_program_s_own_exit() {
+    use RestartPolicy::{Always, Never, OnFailure};
+    for (restart, status, expected) in [
+        (Always, 0, (2, State::Healthy, false)),
+        (OnFailure, 0, (1, State::Healthy, true)),
+        (OnFailure, 3, (2, State::Healthy, false)),
+        (Never, 0, (1, State::Healthy, true)),
+        (Never, 3, (1, State::Exited, true)),
+        (Never, -1, (2, State::Healthy, false)),
+    ] {
+        let mut world = worker(restart, AdoptedProcesses::default());
+        world.exit(status);
+        world.pass(60_000);
+        let view = world.core.view();
+        assert_eq!((world.starts, view.state, view.terminal), expected, "{restart:?} {status}");
+
+        let left =
+            AdoptedProcesses { last_exit: view.last_exit, is_terminal: view.terminal, ..Default::default() };
+        let adopted = worker(restart, left);
+        assert_eq!((adopted.starts == 0, adopted.state()), (view.terminal, view.state));
+    }
+}
+
+#[test]
+fn a_program_that_the_host_has_stopped_is_started_whatever_its_policy() {
+    let mut world = worker(RestartPolicy::Never, AdoptedProcesses::default());
+    world.tell(Event::Pause("for its volumes".to_owned()));
+    world.exit(0);
+    assert_eq!(world.starts, 2);
+    world.tell(Event::Halt { grace_ms: 100 });
+    world.exit(0);
+    assert!(!world.core.view().terminal);
 }
 
 #[test]
@@ -623,6 +667,7 @@ fn only_a_program_that_has_stopped_answering_is_restarted_and_ever_later() {
 fn a_program_that_hangs_is_restarted_also_by_the_host_that_adopts_it() {
     for was_healthy in [true, false] {
         let left = AdoptedProcesses {
+            is_terminal: false,
             program: Some((7, 4000, 1)),
             kill_in_ms: None,
             healthy: false,

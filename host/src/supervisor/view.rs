@@ -15,7 +15,7 @@ pub(crate) enum State {
     Unhealthy,
     /// The instance finishes its open requests.
     Draining,
-    /// The program ended, and will be restarted.
+    /// The program ended, and will be restarted unless its restart policy forbids that.
     Exited,
     /// The program ended for good.
     Stopped,
@@ -45,6 +45,8 @@ pub(crate) struct View {
     pub asleep: bool,
     /// Whether the instance takes over volumes, and requests wait for that. It counts as healthy and asleep then.
     pub holding: bool,
+    /// Whether the restart policy leaves the program stopped. After status 0, the instance counts as healthy.
+    pub terminal: bool,
     /// 0 while it does not run.
     pub pid: u32,
     /// 0 while it does not run.
@@ -66,7 +68,10 @@ impl Supervisor {
     #[must_use]
     pub(crate) fn view(&self) -> View {
         let (state, detail) = self.state();
-        let holding = self.handover.takes_requests() && self.sidecar.is_listening() && !self.is_draining();
+        let holding = self.handover.takes_requests()
+            && self.sidecar.is_listening()
+            && !self.is_draining()
+            && !self.done;
         let state = if holding { State::Healthy } else { state };
         let (pid, port) = match &self.program {
             Program::Running(running) | Program::Stopping { running, .. } => (running.pid, running.port),
@@ -77,6 +82,7 @@ impl Supervisor {
             detail,
             asleep: holding || (state == State::Healthy && self.sleep.is_asleep()),
             holding,
+            terminal: self.is_terminal(),
             pid,
             port,
             started_ms: self.started_ms,
@@ -107,6 +113,7 @@ impl Supervisor {
             Program::Stopping { .. } => {
                 return (State::Draining, "it stops before it is started again".to_owned());
             }
+            Program::Idle if self.is_terminal() => return self.terminal_state(),
             Program::Idle if self.done => {
                 return (State::Stopped, self.last_exit.as_ref().map(describe).unwrap_or_default());
             }
@@ -124,6 +131,18 @@ impl Supervisor {
             Some(true) => (State::Starting, self.sidecar.detail()),
             Some(false) => (State::Unhealthy, running.health.detail()),
             None => (State::Starting, running.health.detail()),
+        }
+    }
+
+    fn terminal_state(&self) -> (State, String) {
+        let exit = self.last_exit.as_ref().map(describe).unwrap_or_default();
+        match self.is_ready() {
+            true if self.sidecar.is_listening() => (State::Healthy, exit),
+            true => (State::Starting, self.sidecar.detail()),
+            false => (
+                State::Exited,
+                format!("{exit}, and its `restart` is \"never\": `atoll restart` runs it again"),
+            ),
         }
     }
 }

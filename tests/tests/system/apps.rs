@@ -25,6 +25,7 @@ pub(crate) mod provided_runtimes;
 pub(crate) mod pushes;
 pub(crate) mod releases;
 pub(crate) mod releasing;
+mod restart_policy;
 pub(crate) mod rollbacks;
 mod runtimes;
 pub(crate) mod scaling;

@@ -23,7 +23,6 @@ pub(super) const DOCKER: &str = "containers can't reach the host's container eng
 const OWNER: &str = "the file is read-only, and gets no owner or mode of its own";
 const RELEASE: &str =
     "a deploy replaces instances one by one, and rolls back if they fail; `release` changes that";
-pub(super) const RESTART: &str = "Atoll starts a program again whenever it ends, without a limit";
 
 pub(super) const TOP: Keys = &[("version", ""), ("models", MODELS)];
 
@@ -82,7 +81,7 @@ pub(super) const SERVICE: Keys = &[
     ("platform", "the image must be for the hosts' CPU architecture: nothing is emulated"),
     ("pre_stop", "the command is not run: the program only gets its stop signal"),
     ("runtime", RUNTIME),
-    ("stdin_open", "standard input is empty: a program that ends with its input is started again and again"),
+    ("stdin_open", "standard input is empty: a program that reads it may exit at once"),
     ("sysctls", "kernel parameters keep their defaults"),
     ("tty", "the program has no terminal, so it may buffer its output"),
     ("ulimits", "the limits of the hosts' container engine apply"),
@@ -95,7 +94,6 @@ pub(super) const DEPLOY: Keys = &[
     ("endpoint_mode", "a service's name leads to all of its instances; an SRV query lists them"),
     ("labels", LABELS),
     ("placement", "Atoll chooses the hosts within a region"),
-    ("restart_policy", RESTART),
     ("rollback_config", RELEASE),
     ("update_config", RELEASE),
 ];

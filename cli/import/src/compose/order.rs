@@ -72,7 +72,7 @@ pub(super) fn is_one_off(drafts: &[Draft], at: usize) -> bool {
     let mut dependencies = drafts.iter().flat_map(|other| &other.dependencies);
     let is_awaited = dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source());
     let is_named_so = draft.service.name.split('-').any(|word| NAMES.contains(&word));
-    is_awaited || is_named_so && !draft.restarts && draft.ports.is_empty() && drafts.len() > 1
+    is_awaited || is_named_so && !draft.always_restarts() && draft.ports.is_empty() && drafts.len() > 1
 }
 
 /// The services that others depend on, each after those that it depends on. One that may need the result of a one-off
@@ -129,7 +129,7 @@ pub(super) fn add_calls(drafts: &mut [Draft], notes: &mut Notes) {
                     line,
                     &key,
                     format!(
-                        "its release command waits for `{name}`, which sets `{variable}` over the image's"
+                        "its release command waits for `{name}`, so it gets `{variable}`, also if its image sets that"
                     ),
                 );
             } else if !notes.is_deploy() {

@@ -1,7 +1,7 @@
 //! Turns one-off services, such as a migration that others wait for, into release commands.
 
 use super::commands::of_dockerfile;
-use super::{Draft, keys, order};
+use super::{Draft, order};
 use crate::app::{Protocol, Service};
 use crate::notes::Notes;
 
@@ -10,15 +10,6 @@ const RARELY: &str = "0 0 29 2 *";
 
 pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     let one_offs: Vec<usize> = (0..drafts.len()).filter(|at| order::is_one_off(drafts, *at)).collect();
-    for (_, draft) in drafts.iter().enumerate().filter(|(at, _)| !one_offs.contains(at)) {
-        if let Some(line) = draft.restart_line {
-            notes.lost(line, &draft.key_of("restart"), keys::RESTART);
-        } else if !draft.restarts && !draft.service.listens {
-            let what = "unlike under Compose, it is started again each time it ends: to run it once for each deploy, let \
-                        a service depend on it with `service_completed_successfully`";
-            notes.lost(draft.service.line, &draft.key, what);
-        }
-    }
     let mut merged = Vec::new();
     for at in one_offs.iter().copied() {
         let job = &drafts[at];

@@ -55,6 +55,7 @@ pub(super) fn read(
         return Ok(None);
     }
     resources::read(&mut fields, &mut deploy, &mut draft.service, notes);
+    draft.restart = super::restart::read(&mut fields, &mut deploy, notes);
     deploy.finish_except("x-", keys::DEPLOY, notes);
     env_files(&mut fields, &mut draft, project, notes)?;
     environment(fields.table("environment", notes), &mut draft, project, notes)?;
@@ -181,10 +182,6 @@ fn process(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
     settings.stop_signal = fields.parsed("stop_signal", notes, names::signal);
     settings.init = fields.flag("init");
     draft.service.stop_timeout_ms = fields.parsed("stop_grace_period", notes, |time| parse_ms(time, 1_000));
-    let restart = fields.text("restart");
-    draft.restarts =
-        restart.as_ref().is_some_and(|policy| ["always", "unless-stopped"].contains(&policy.text.as_str()));
-    draft.restart_line = restart.filter(|_| !draft.restarts).map(|policy| policy.line);
 }
 
 /// The networks that a service is in, and its further names there.

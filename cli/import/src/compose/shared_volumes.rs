@@ -25,11 +25,11 @@ pub(super) fn settle(drafts: &mut [Draft], deployed: Option<&DeployedApp>, notes
         }
     }
     refuse_unshared(drafts, deployed, notes);
-    note_lifecycles(drafts, notes);
+    note_start_order(drafts, notes);
 }
 
-/// Names the two uses of a shared volume that work under Compose, and fail a deploy here.
-fn note_lifecycles(drafts: &[Draft], notes: &mut Notes) {
+/// Names an owner that depends on a user of its volumes, which works under Compose.
+fn note_start_order(drafts: &[Draft], notes: &mut Notes) {
     let shares_with = |draft: &Draft, owner: &Draft| {
         draft.service.volumes.iter().any(|volume| volume.owner.as_ref() == Some(&owner.service.name))
     };
@@ -42,13 +42,6 @@ fn note_lifecycles(drafts: &[Draft], notes: &mut Notes) {
                 other.service.name
             );
             notes.lost(draft.service.line, &draft.key_of("depends_on"), what);
-        }
-        let is_shared = drafts.iter().any(|other| shares_with(other, draft) || shares_with(draft, other));
-        let writes = draft.service.volumes.iter().any(|volume| !volume.is_read_only);
-        if is_shared && writes && !draft.service.listens && !draft.restarts {
-            let what =
-                "it must keep running: if it only fills the volume, end its command with `sleep infinity`";
-            notes.lost(draft.service.line, &draft.key, what);
         }
     }
 }
@@ -69,7 +62,7 @@ fn owner_for(drafts: &[Draft], at: usize, deployed: Option<&DeployedApp>) -> Opt
             && !has_replicas(other)
             && !order::is_one_off(drafts, *position)
     });
-    let best = candidates.max_by_key(|(position, Draft { service: other, .. })| {
+    let best = candidates.max_by_key(|(position, candidate @ Draft { service: other, .. })| {
         // The data of a deployed owner would stay behind.
         let has_data = deployed.is_some_and(|app| app.volume_owners.contains(&other.name));
         let writable = other.volumes.iter().filter(|volume| !volume.is_read_only).count();
@@ -77,7 +70,8 @@ fn owner_for(drafts: &[Draft], at: usize, deployed: Option<&DeployedApp>) -> Opt
             .iter()
             .filter(|draft| order::needs(drafts, draft).any(|needed| needed == *position))
             .count();
-        (has_data, other.volumes.len(), writable, dependents, Reverse(&other.name))
+        let keeps_running = other.listens || candidate.always_restarts();
+        (has_data, other.volumes.len(), writable, dependents, keeps_running, Reverse(&other.name))
     });
     best.map(|(position, _)| position)
 }

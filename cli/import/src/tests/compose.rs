@@ -198,12 +198,32 @@ fn secrets_that_lack_a_variable_are_known() {
 }
 
 #[test]
-fn a_service_that_may_end_is_told_of_its_restarts() {
-    for (settings, is_told) in [("command: load", true), ("restart: always", false), ("expose: [80]", false)]
-    {
-        let (_, import) = deployed(&format!("services: {{ fixtures: {{ image: a, {settings} }} }}"), &[]);
-        assert_eq!(has_note(&import, 1, "started again each time it ends"), is_told, "{settings}");
+fn a_service_without_a_port_keeps_its_restart_policy() {
+    use atoll_model::RestartPolicy::{Always, Never, OnFailure};
+    for (settings, policy, note) in [
+        ("command: load", OnFailure, Some("it is restarted if it fails")),
+        ("restart: \"no\"", Never, None),
+        ("restart: no", Never, None),
+        ("restart: on-failure", OnFailure, None),
+        ("restart: \"on-failure:3\"", OnFailure, Some("no limit")),
+        ("restart: unless-stopped", Always, None),
+        ("restart: always, deploy: { restart_policy: { condition: none } }", Never, None),
+        ("deploy: { restart_policy: { condition: any } }", Always, None),
+        ("expose: [80]", Always, None),
+        ("expose: [80], restart: \"no\"", Always, Some("always restarted")),
+    ] {
+        let (app, import) = deployed(&format!("services: {{ fixtures: {{ image: a, {settings} }} }}"), &[]);
+        assert_eq!(service(&app, "fixtures").restart, policy, "{settings}");
+        assert_eq!(has_note(&import, 1, note.unwrap_or("restart")), note.is_some(), "{settings}");
     }
+}
+
+#[test]
+fn two_spellings_of_a_folder_are_one_volume() {
+    let text = "services:\n  app: { image: a, expose: [80], volumes: ['./data:/data'] }\n  \
+                web: { image: a, expose: [80], volumes: ['/project/data:/srv'] }";
+    let (manifest, _) = deployed(text, &[]);
+    assert_eq!(service(&manifest, "web").shared_volumes[0].from.as_str(), "app");
 }
 
 #[test]

@@ -27,7 +27,7 @@ const CRASH_FORGOTTEN_MS: u64 = 60_000;
 fn crash(facts: &record::Instance, now_ms: u64) -> Option<CrashView> {
     let exit = facts.last_exit.as_ref().filter(|exit| exit.start_error.is_empty())?;
     let recent = now_ms.saturating_sub(exit.at_ms) < CRASH_FORGOTTEN_MS;
-    (recent && facts.restarts >= 2).then(|| CrashView {
+    (recent && facts.restarts >= 2 && !facts.terminal).then(|| CrashView {
         restarts: facts.restarts,
         ended: match exit.signal {
             0 => format!("exit {}", exit.status),
@@ -189,6 +189,7 @@ fn instance_view(
         sidecar_address: facts.map(|facts| facts.sidecar_address.clone()),
         detail: facts.map_or_else(String::new, |facts| facts.detail.clone()),
         asleep: facts.is_some_and(|facts| facts.asleep),
+        completed: seen.is_some_and(ObservedInstance::is_completed),
         isolated: facts.map(|facts| facts.isolated),
         separated: facts.map(|facts| facts.separated.clone()).filter(|kind| !kind.is_empty()),
         volumes_missing: seen.is_some_and(|seen| seen.lacks_volumes() && !seen.has_outdated_volumes()),

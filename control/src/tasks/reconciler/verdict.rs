@@ -423,7 +423,9 @@ fn instance_failure(
         return Some((failure_code(exit), format!("the program could not be started: {}", exit.start_error)));
     }
     if let (Some(seen), Some(exit)) = (seen, exit)
-        && failed_starts(placement, seen, situation) >= FAILED_STARTS + u32::from(healthy)
+        && !seen.is_completed()
+        && (seen.has_failed_permanently()
+            || failed_starts(placement, seen, situation) >= FAILED_STARTS + u32::from(healthy))
     {
         return Some((
             failure_code(exit),

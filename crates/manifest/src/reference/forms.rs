@@ -11,6 +11,7 @@ const CHOICES: &[&str] = &[
     "service.protocol",
     "service.balance",
     "service.egress_via",
+    "service.restart",
     "service.check.kind",
     "service.concurrency.unit",
     "service.outlier.when_all_bad",

@@ -220,6 +220,19 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             default (`host.stop_grace_ms`)",
         restarts: fields!(stop_timeout_ms),
     }
+    "restart" {
+        example: r#"restart = "on-failure""#,
+        default: r#"`"always"`"#,
+        text: "With `port = false`: the [restart policy](../guides/apps/deploys.md#programs-that-exit). \
+            `\"on-failure\"` leaves a program stopped that has exited with status 0, and `\"never\"` any that has exited",
+        restarts: fields!(restart),
+        needs: &[Requirement {
+            feature: Feature("restart-policy"),
+            scope: Scope::OwnHosts,
+            field: "restart",
+            is_used: |spec| !spec.restart.is_always(),
+        }],
+    }
     "min_healthy_time" {
         example: r#"min_healthy_time = "10s""#,
         default: "6 s",

@@ -101,6 +101,7 @@ impl ServiceSpec {
                 !counts.eq([(1, 1)]) || owner.sleep_after_ms.is_some(),
                 "that service must have one instance in one region (`min = 1, max = 1`), and not sleep",
             ),
+            (!owner.restart.is_always(), "that service must keep running: remove its `restart`"),
             (!self.regions.keys().eq(owner.regions.keys()), "both must have the same single region"),
             (
                 self.microvm || owner.microvm,

@@ -1601,6 +1601,9 @@ pub struct Instance {
     /// A port at the IP address of `sidecar_address` that leads to all sidecars of the host; 0: none.
     #[prost(uint32, tag = "22")]
     pub shared_port: u32,
+    /// The program has exited, and its restart policy leaves it stopped. The state is HEALTHY after status 0, or else EXITED.
+    #[prost(bool, tag = "23")]
+    pub terminal: bool,
 }
 /// Nested message and enum types in `Instance`.
 pub mod instance {

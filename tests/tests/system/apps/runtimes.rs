@@ -63,10 +63,21 @@ timeout.headers = "3m"
 check = [{ kind = "tcp", grace = "5m" }]
 "#;
 
+const ONE_OFF: &str = r#"manifest = 2
+app = "once"
+regions.cdg.min = 1
+
+[service.task]
+SOURCE
+run = ["sh", "-c", "echo result"]
+port = false
+restart = "on-failure"
+"#;
+
 /// The name of a row in the manual, and a function that panics unless the runtime can do that.
 type Case = (&'static str, fn(&Runtime));
 
-const CASES: [Case; 17] = [
+const CASES: [Case; 18] = [
     ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
     ("exec", |runtime| {
         let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
@@ -157,6 +168,11 @@ const CASES: [Case; 17] = [
             runtime.platform.instances("sleeper").iter().any(|one| one["asleep"] == true && one["pid"] == 0)
         });
         assert_eq!(runtime.visit("sleeper"), "198.18.0.3");
+    }),
+    ("restart policy", |runtime| {
+        runtime.deploy(ONE_OFF);
+        wait_until("it completes", TIMEOUT, || runtime.platform.instances("once")[0]["completed"] == true);
+        assert_eq!(runtime.atoll(&["logs", "once"]).stdout.matches("result\n").count(), 1);
     }),
 ];
 

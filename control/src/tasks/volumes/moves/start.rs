@@ -82,6 +82,7 @@ fn verdict(
     let exit = seen.facts.last_exit.as_ref();
     let output = exit.and_then(|exit| exit.output_tail.lines().next_back()).map(|line| format!(" ({line})"));
     let has_failed = (seen.facts.restarts >= RESTARTS_MAX && seen.state == InstanceState::Exited)
+        || seen.has_failed_permanently()
         || now - began > START_WITHIN;
     has_failed.then(|| Err(format!("{}{}", seen.facts.detail, output.unwrap_or_default())))
 }

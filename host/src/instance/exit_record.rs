@@ -1,4 +1,4 @@
-//! The exit of a job, which a recorder keeps for a host that restarts meanwhile.
+//! The exit of a job or of a program with a restart policy, which a recorder keeps for a host that restarts meanwhile.
 
 use super::Instance;
 use crate::program::{launched, start_fault};
@@ -12,7 +12,7 @@ use std::process::Command;
 /// The record, in the instance's folder.
 const FILE: &str = "exit.json";
 
-/// Starts a job's command below a recorder.
+/// Starts a command below a recorder.
 pub(super) struct ExitRecorder {
     program: PathBuf,
     file: String,
@@ -25,16 +25,28 @@ impl ExitRecorder {
 }
 
 impl Instance {
-    /// `None` unless it is a job. A build writes its result by itself.
+    /// `None` if nothing depends on the exit status. A build writes its result by itself.
     pub(super) fn exit_recorder(&self) -> Option<ExitRecorder> {
-        (self.saved.is_job && self.saved.build.is_none()).then(|| ExitRecorder {
+        let needs_status = self.saved.is_job || !self.saved.spec.restart.is_always();
+        (needs_status && self.saved.build.is_none()).then(|| ExitRecorder {
             program: self.context.runtime.helper_program.clone(),
             file: self.folder.join(FILE).display().to_string(),
         })
     }
+
+    /// Removes the record of the previous start, which would pass for that of the next.
+    pub(super) async fn clear_exit_record(&mut self) -> io::Result<()> {
+        if self.saved.spec.restart.is_always() {
+            return Ok(());
+        }
+        match tokio::fs::remove_file(self.folder.join(FILE)).await {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
 }
 
-/// Corrects the exit of a job by the record in its folder, if there is one. Blocks.
+/// Corrects an exit by the record in the instance's folder, if there is one. Blocks.
 pub(super) fn as_recorded(folder: &Path, exit: Exit) -> Exit {
     match ExitRecord::read(&folder.join(FILE)) {
         None => exit,
