@@ -362,6 +362,11 @@ fn sync_image_stores() -> std::io::Result<()> {
     Ok(stores.try_for_each(rustix::fs::syncfs)?)
 }
 
+/// Whether no container has had the volume yet.
+pub(crate) fn is_new_volume(volume: &Mount) -> bool {
+    seed::is_new(&volume.source).unwrap_or(false)
+}
+
 fn seed_name(container: &str) -> String {
     format!("{container}-seed")
 }

@@ -192,7 +192,7 @@ impl PreparedContainer {
         say: &ProgressReporter,
         mounting: Option<&MountProgress>,
     ) -> Result<ContainerFacts, StartError> {
-        self.plan.adopt_volumes(&self.image, self.first_id).await?;
+        self.plan.adopt_volumes(&self.image, self.first_id, |_| true).await?;
         // The data has got a new disk image, and the container would write to the old one.
         if self.volumes != mounting.and_then(MountProgress::folder_id) {
             self.plan.first.set(None);
@@ -204,10 +204,17 @@ impl PreparedContainer {
 }
 
 impl Plan {
-    async fn adopt_volumes(&self, image: &LocalImage, first_id: Option<u32>) -> Result<(), String> {
+    async fn adopt_volumes(
+        &self,
+        image: &LocalImage,
+        first_id: Option<u32>,
+        is_selected: fn(&Mount) -> bool,
+    ) -> Result<(), String> {
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
         // Their owner has prepared shared volumes, and uses them now.
-        for volume in self.mounts.iter().filter(|_| self.spec.shared_volumes.is_empty()) {
+        for volume in
+            self.mounts.iter().filter(|volume| self.spec.shared_volumes.is_empty() && is_selected(volume))
+        {
             let adopted = containers.adopt_volume(&name, (&self.spec, image), volume, first_id).await;
             adopted.map_err(|error| error.to_string())?;
         }
@@ -249,11 +256,13 @@ impl Plan {
         if self.identity.is_some() && !image.config.sets(&variable) {
             around.environment.entry(variable).or_insert(proxies);
         }
-        // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are
-        // in use have been adopted already.
+        // Podman enters the working directory when it makes the container, and that may be a volume. While the previous
+        // instance has the volumes, only those that this revision adds are not in use.
         let lock = mounting.map(MountProgress::try_lock);
-        if !matches!(lock, Some(None)) {
-            self.adopt_volumes(&image, first_id).await?;
+        if !mounting.is_some_and(MountProgress::is_moving) {
+            let is_selected =
+                if matches!(lock, Some(None)) { container::is_new_volume } else { |_: &_| true };
+            self.adopt_volumes(&image, first_id, is_selected).await?;
         }
         drop(lock);
         let created = containers.create(&name, (&self.spec, &image), around, first_id).await;

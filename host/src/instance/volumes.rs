@@ -74,7 +74,11 @@ impl MountProgress {
 
     /// Takes the volumes if neither an instance nor a move has them.
     pub(super) fn try_lock(&self) -> Option<VolumeLock> {
-        self.volumes.try_hold(&self.claim.set).filter(|_| !self.volumes.is_moving(&self.claim.set))
+        self.volumes.try_hold(&self.claim.set).filter(|_| !self.is_moving())
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.volumes.is_moving(&self.claim.set)
     }
 
     /// Waits until the previous instance has ended. Returns the lock, unless the instance has it already.
