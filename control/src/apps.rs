@@ -65,7 +65,7 @@ pub(crate) mod volume_warnings;
 pub(crate) mod volumes;
 
 pub(crate) use crate::state::caller::Caller;
-pub(crate) use accept::{accept, accept_delete};
+pub(crate) use accept::{AcceptOptions, accept, accept_delete};
 pub(crate) use cancel::accept_cancel;
 pub(crate) use plan::plan_changes;
 pub(crate) use redeploy::{accept_restart, accept_scale};

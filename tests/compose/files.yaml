@@ -1,6 +1,5 @@
 # differs: reader /etc/setting.conf writable | uploaded, and read-only
 # differs: reader /run/secrets/token owner | every user can read the file
-# differs: reader token | a variable of the same name has its path
 services:
   writer:
     build: .

@@ -42,6 +42,8 @@ pub(crate) enum Setting {
     Secret(Option<String>),
     /// The path of a file with this secret.
     SecretFile(String),
+    /// That file alone, in a container's `/run/secrets`.
+    SecretMount(String),
     /// A value with references to secrets, in the manifest's syntax.
     Template(String),
     /// The source takes it from elsewhere, as this text says.
@@ -199,6 +201,10 @@ pub(crate) struct Service {
     /// Makes it a cron job.
     pub(crate) schedule: Option<&'static str>,
     pub(crate) stop_timeout_ms: Option<u64>,
+    /// See [`atoll_model::ServiceSpec::compose_inputs`].
+    pub(crate) compose_inputs: std::collections::BTreeSet<String>,
+    /// Whether its release command is a Compose service whose success others await.
+    pub(crate) has_awaited_command: bool,
     pub(crate) restart: atoll_model::RestartPolicy,
     pub(crate) strategy: Option<&'static str>,
     pub(crate) remarks: Vec<Remark>,

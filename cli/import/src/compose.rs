@@ -5,6 +5,7 @@
 
 mod addresses;
 mod build;
+mod clients;
 mod commands;
 mod dotenv;
 mod health;
@@ -54,6 +55,8 @@ struct Draft {
     ports: Vec<ports::Port>,
     /// Whether something shows that it speaks HTTP.
     gets_http: bool,
+    /// Whether it has a database's image only for its tools.
+    is_client: bool,
     /// The services that its release command needs, by their names in the file.
     release_needs: Vec<String>,
     /// Whether the file turns off its image's health check.
@@ -74,6 +77,11 @@ impl Draft {
 
     fn name_in_source(&self) -> &str {
         self.hosts.first().map_or("", |host| &host.text)
+    }
+
+    /// The image that it runs, or from which it is built.
+    fn base_image(&self) -> Option<String> {
+        self.dockerfile.as_deref().and_then(crate::dockerfile::base_image).or_else(|| self.image.clone())
     }
 
     /// Whether Compose restarts it after it has exited with status 0.
@@ -124,6 +132,7 @@ fn read_project(
     let nothing = DeployedApp::default();
     let deployed = project.deployed.filter(|app| app.has_revisions).unwrap_or(&nothing);
     secret_names::settle(&drafts, &mut project.variables.secrets, deployed);
+    clients::mark(&mut drafts);
     addresses::settle(&mut drafts, notes);
     shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {
@@ -152,9 +161,11 @@ fn read_services(
     notes: &mut Notes,
 ) -> Result<Vec<Draft>, ImportError> {
     let profiles = project.variables.setting("COMPOSE_PROFILES").unwrap_or_default();
+    let settings = settings_in_use(project, notes);
     let mut drafts: Vec<Draft> = Vec::new();
     for entry in services.entries() {
         let key = format!("services.{}", entry.key);
+        project.variables.used.clone_from(&settings);
         let mut node = project.resolve(services, entry, notes)?;
         if let Some(mut own) = node.remove("profiles") {
             project.variables.interpolate(&mut own, &key, notes)?;
@@ -168,11 +179,20 @@ fn read_services(
         fields.line = entry.line;
         let Some(mut draft) = service::read(fields, &entry.key, project, notes)? else { continue };
         draft.service.name = names.make(&entry.key);
+        draft.service.compose_inputs = std::mem::take(&mut project.variables.used);
         drafts.push(draft);
         // Not only at the end: with `extends`, each can be as large as the file.
         crate::limit(drafts.iter().map(|draft| &draft.service))?;
     }
     Ok(drafts)
+}
+
+/// The variables that choose the files and the services, as far as they are set. They concern every service.
+fn settings_in_use(project: &mut Project<'_>, notes: &mut Notes) -> BTreeSet<String> {
+    let place = variables::Place { line: 1, key: "services", takes_secrets: false };
+    let is_set =
+        |name: &&str| project.variables.value(name, place, notes).is_some_and(|value| !value.is_empty());
+    ["COMPOSE_FILE", "COMPOSE_PROFILES"].into_iter().filter(is_set).map(str::to_owned).collect()
 }
 
 /// Refuses services with volumes whose names are the same in a manifest. Their order would decide which of them gets a

@@ -74,6 +74,8 @@ pub struct DeployedApp {
     pub volumes: BTreeMap<(String, String), DeployedVolume>,
     /// The services that have volumes of their own.
     pub volume_owners: BTreeSet<String>,
+    /// The entries of [`Import::compose_inputs`] with which its services were deployed.
+    pub compose_inputs: BTreeSet<String>,
 }
 
 /// A volume that has data on the platform.
@@ -136,6 +138,10 @@ pub struct Import {
     pub start_first: Vec<String>,
     /// The volume or folder that each volume stands for, by its service and its name.
     pub volume_sources: BTreeMap<(String, String), String>,
+    /// The services whose release commands must run at each deploy, because others await them.
+    pub awaited_commands: BTreeSet<String>,
+    /// Each service's [`atoll_model::ServiceSpec::compose_inputs`].
+    pub compose_inputs: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Why a file can't be imported.
@@ -183,8 +189,21 @@ pub fn import(
         volumes.map(|volume| ((service.name.clone(), volume.name.clone()), volume.source.clone()))
     });
     let volume_sources = volume_sources.collect();
-    let App { secrets, start_first, .. } = app;
-    Ok(Import { manifest, app: name.to_string(), notes, other_files, secrets, start_first, volume_sources })
+    let App { secrets, start_first, services, .. } = app;
+    let awaited = services.iter().filter(|service| service.has_awaited_command);
+    let awaited_commands = awaited.map(|service| service.name.clone()).collect();
+    let compose_inputs = services.into_iter().map(|service| (service.name, service.compose_inputs)).collect();
+    Ok(Import {
+        manifest,
+        app: name.to_string(),
+        notes,
+        other_files,
+        secrets,
+        start_first,
+        volume_sources,
+        compose_inputs,
+        awaited_commands,
+    })
 }
 
 fn translate(

@@ -16,6 +16,8 @@ const ENDS: &[&str] = &[
     "ERLANG_COOKIE",
     "REDISCLI_AUTH",
 ];
+/// Words that follow such an end, as a number does, to tell several secrets apart.
+const QUALIFIERS: &[&str] = &["PROD", "PRODUCTION", "STAGING", "DEV", "OLD", "NEW", "PREVIOUS", "BASE64"];
 /// Ends of names whose values only look like it.
 const HARMLESS_ENDS: &[&str] = &["PUBLIC_KEY", "PUBLISHABLE_KEY", "SITE_KEY"];
 /// Beginnings of values that services give to keys and tokens.
@@ -55,7 +57,13 @@ pub(crate) fn is_secret_as_a_whole(name: &str, value: &str) -> bool {
 }
 
 pub(crate) fn is_secret_name(name: &str) -> bool {
-    let name = name.to_uppercase();
+    let whole = name.to_uppercase();
+    let is_qualifier =
+        |word: &str| QUALIFIERS.contains(&word) || word.trim_start_matches('V').parse::<u32>().is_ok();
+    let name = whole
+        .rsplit_once('_')
+        .filter(|(_, last)| is_qualifier(last))
+        .map_or(whole.as_str(), |(name, _)| name);
     let ends = |ends: &[&str]| {
         ends.iter().any(|end| {
             name.strip_suffix(end).is_some_and(|before| before.is_empty() || before.ends_with('_'))

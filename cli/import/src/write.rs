@@ -272,6 +272,9 @@ fn setting(variable: &Variable) -> String {
             format!("{name} = {{ secret = {} }}\n", quoted(secret.as_deref().unwrap_or_default()))
         }
         Setting::SecretFile(secret) => format!("{name} = {{ secret = {}, as = \"file\" }}\n", quoted(secret)),
+        Setting::SecretMount(secret) => {
+            format!("{name} = {{ secret = {}, as = \"mount\" }}\n", quoted(secret))
+        }
         Setting::Template(value) => format!("{name} = {}\n", quoted(value)),
         Setting::Unset(from) => {
             let from: String = from.chars().take(FROM_CHARS_MAX).collect();

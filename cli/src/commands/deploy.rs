@@ -61,7 +61,6 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let parameters =
         confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview);
     let check_query = query(parameters.clone().chain(["dry_run=true&strict=true".to_owned()]));
-    let query = query(parameters);
     compatibility::check(&api, &manifest).await?;
     let discards_data =
         warnings::note_before_change(&api, manifest.app.as_str(), service.as_ref().map(ServiceName::as_str))
@@ -76,6 +75,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let app = app.inspect_err(|failure| print_build_failure(&manifest, failure, global))?;
     let deploy = async {
         preparation.run(&api, &manifest, &app, &check_query).await?;
+        let query = query(parameters.chain(preparation.parameters()));
         removals::note(&api, &app, service.as_ref()).await;
         let answer = watch::send(&api.naming(source), &app, &query)
             .await

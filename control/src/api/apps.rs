@@ -30,14 +30,14 @@ use super::{Api, Problem, policy};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::quotas;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
-use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
+use crate::apps::{AcceptOptions, Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{
     Context, advertise, effect, node_support, preview, rule_warnings, seeding, volume_warnings,
 };
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
-use crate::state::store::objects::{App, Deploy, Service};
+use crate::state::store::objects::{App, Deploy, Seeding, Service};
 use atoll_api_types::apps::{AppDetail, AppSummary, AppView, DeploySummary};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
@@ -59,6 +59,8 @@ pub(super) struct DeployOptions {
     strict: bool,
     confirm: Option<usize>,
     leave_data: bool,
+    run_release_commands: String,
+    apply_secrets: bool,
     service: Option<ServiceName>,
     preview_ttl_ms: Option<u64>,
     from_backup: Option<AppName>,
@@ -66,6 +68,16 @@ pub(super) struct DeployOptions {
 }
 
 impl DeployOptions {
+    fn for_accept(&self, app: &CompiledApp, seeding: Option<Seeding>) -> AcceptOptions {
+        let is_forced =
+            |name: &&ServiceName| self.run_release_commands.split(',').any(|named| named == name.as_str());
+        let forced_commands = app.services.keys().filter(is_forced).cloned().collect();
+        let is_deployed = |name: &&ServiceName| self.service.as_ref().is_none_or(|only| only == *name);
+        let secret_restarts =
+            app.services.keys().filter(is_deployed).filter(|_| self.apply_secrets).cloned().collect();
+        AcceptOptions { confirmed_removals: self.confirm, seeding, forced_commands, secret_restarts }
+    }
+
     /// Selects what to deploy: the whole app, or only the named service.
     fn of(
         &self,
@@ -175,6 +187,9 @@ async fn pinned(
             "with `dry_run`: also refuse what needs `confirm` or `leave_data`, or must wait for another deploy"),
         ("confirm" = Option<u64>, Query, description = "how many services may be removed"),
         ("leave_data" = Option<bool>, Query, description = "confirms that a service may go on without the data in its volumes"),
+        ("run_release_commands" = Option<String>, Query, description =
+            "services whose release commands run also if they are unchanged, separated by commas"),
+        ("apply_secrets" = Option<bool>, Query, description = "also restart the services that run with a previous value of a secret"),
         ("service" = Option<String>, Query, description = "deploy this one; the others, and the domains, stay as they are"),
         ("preview_ttl_ms" = Option<u64>, Query, minimum = 1000, maximum = 7_776_000_000_u64, description =
             "deploy a preview, which is removed so long after its last deploy; not with `service`"),
@@ -309,7 +324,7 @@ pub(super) async fn deploy(
         };
         let restores: Vec<_> = data.backups.iter().flat_map(backups::shown).collect();
         restores.iter().for_each(|backup| caller.asked.note(&format!("restore backup {} of {}", backup.id, backup.app)));
-        let accepted = accept(change, &context, &caller, &compiled, options.confirm, data.seeding)?;
+        let accepted = accept(change, &context, &caller, &compiled, options.for_accept(&compiled, data.seeding))?;
         if let Some(deploy) = change.get::<Deploy>(DeployKey(&caller.org, &accepted.deploy)) {
             change.put(&Deploy { source, ..deploy })?;
         }

@@ -5,6 +5,7 @@ use super::effect::{Effect, effect, standing, starts_release};
 use super::fault::Fault;
 use super::jobs;
 use super::pending::{free, replacing_instances, unfinished};
+use super::previous_secrets::PreviousSecrets;
 use super::records::undone_rules;
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
@@ -28,17 +29,29 @@ use std::collections::{BTreeMap, BTreeSet};
 const GUARDS_STAY: &str = "the rules, filters or client certificates that this deploy removes stay in force until its \
     release is promoted; if they fail requests, run `atoll release promote` now";
 
+/// The caller's choices for one deploy.
+#[derive(Debug, Default)]
+pub(crate) struct AcceptOptions {
+    /// The number of services whose removal the caller has confirmed.
+    pub confirmed_removals: Option<usize>,
+    pub seeding: Option<Seeding>,
+    /// The services whose release commands run also if they are unchanged.
+    pub forced_commands: BTreeSet<ServiceName>,
+    /// The services that get new instances if they run with a previous value of a secret.
+    pub secret_restarts: BTreeSet<ServiceName>,
+}
+
 /// Accepts a deploy. The reconciler places its instances later.
 pub(crate) fn accept(
     change: &mut Change<'_>,
     context: &Context,
     caller: &Caller,
     app: &CompiledApp,
-    confirmed: Option<usize>,
-    seeding: Option<Seeding>,
+    options: AcceptOptions,
 ) -> Result<StartedDeploy, DeployRejection> {
-    let org = &caller.org;
-    check(change, context, org, app, confirmed)?;
+    let (org, AcceptOptions { confirmed_removals, seeding, forced_commands, secret_restarts }) =
+        (&caller.org, options);
+    check(change, context, org, app, confirmed_removals)?;
     generated_secrets::generate(change, context, caller, app)?;
     history::migrate(change, org, &app.app)?;
     let undone = undone_deploy(change, org, &app.app);
@@ -56,6 +69,7 @@ pub(crate) fn accept(
         changes.insert(stored.cluster.service.clone(), gone);
     }
     let effects: Vec<_> = app.services.iter().map(|service| effect_on(change, org, app, service)).collect();
+    let previous_secrets = PreviousSecrets::read(change, org);
     let unreachable = unreachable_services(change, org, app);
     let (mut restart_before, mut commands, mut warnings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for ((name, spec), (effect, same)) in app.services.iter().zip(effects) {
@@ -82,7 +96,7 @@ pub(crate) fn accept(
             && previous.is_some_and(|previous| previous.spec.release_command != spec.release_command);
         if !spec.release_command.is_empty() {
             // COMPAT(3a0bc0ae): before `manifest = 2`, a changed command waits for the next new instances.
-            if is_new || (has_new_command && spec.network_identity) {
+            if is_new || (has_new_command && spec.network_identity) || forced_commands.contains(name) {
                 commands.extend(service.to.clone().map(|revision| (name.clone(), revision)));
             } else if has_new_command {
                 warnings.push(format!(
@@ -91,7 +105,8 @@ pub(crate) fn accept(
                 ));
             }
         }
-        if let Effect::Restart(_) = effect {
+        let needs_secrets = secret_restarts.contains(name) && previous_secrets.is_behind_any(&cluster);
+        if needs_secrets || matches!(effect, Effect::Restart(_)) {
             restart_before.insert(name.clone(), restart(change, context, &cluster.to_string())?);
         }
     }

@@ -36,6 +36,11 @@ impl PreviousSecrets {
         self.uses().any(|(usage, secret)| usage.user.cluster == *cluster && secret.name == *name)
     }
 
+    /// The same, for any secret.
+    pub(super) fn is_behind_any(&self, cluster: &ClusterName) -> bool {
+        self.uses().any(|(usage, _)| usage.user.cluster == *cluster)
+    }
+
     /// Whether all of the app's instances have a staged value. Until then, its schedules may have to return with them.
     fn is_superseded(&self, store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
         !self.uses().any(|(other, _)| {

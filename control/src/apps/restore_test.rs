@@ -76,8 +76,13 @@ pub(crate) fn start(
         failure: None,
         scrubs: VecDeque::new(),
     };
-    let accepted =
-        accept(change, context, &Caller::platform(org.clone(), CALLER), &app, None, Some(seeding))?;
+    let accepted = accept(
+        change,
+        context,
+        &Caller::platform(org.clone(), CALLER),
+        &app,
+        super::AcceptOptions { seeding: Some(seeding), ..Default::default() },
+    )?;
     if let Some(stored) = change.get::<App>(AppKey(org, &app.app)) {
         change.put(&App { expires_ms: Some(context.now_ms + TTL_MS), ..stored })?;
     }

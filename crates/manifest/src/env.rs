@@ -20,6 +20,8 @@ const SECRET_KEYS: &[&str] = &["secret", "as"];
 pub(super) struct Environment {
     pub(super) values: BTreeMap<String, String>,
     pub(super) secrets: BTreeMap<String, SecretUse>,
+    /// The entries of `secrets` with `as = "mount"`.
+    pub(super) mounted_secrets: std::collections::BTreeSet<String>,
     pub(super) templates: BTreeMap<String, VariableTemplate>,
     /// The key and the place of each template.
     places: BTreeMap<String, (String, Range<usize>)>,
@@ -31,6 +33,8 @@ impl Environment {
         self.values.retain(|name, _| !other.has(name));
         self.secrets.retain(|name, _| !other.has(name));
         self.templates.retain(|name, _| !other.has(name));
+        self.mounted_secrets.retain(|name| !other.has(name));
+        self.mounted_secrets.extend(other.mounted_secrets);
         self.templates.extend(other.templates);
         self.places.extend(other.places);
         self.values.extend(other.values);
@@ -101,7 +105,10 @@ pub(super) fn read(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> En
             problems.add(at, &path, format!("`{key}` is set by the platform for each instance"));
         } else if section.get(key).is_some_and(|value| value.get_ref().as_table().is_some()) {
             let used = section.table(key, problems).and_then(|table| read_secret(&table, problems));
-            env.secrets.extend(used.map(|used| (key.to_owned(), used)));
+            if let Some((used, is_mount)) = used {
+                env.secrets.insert(key.to_owned(), used);
+                env.mounted_secrets.extend(is_mount.then(|| key.to_owned()));
+            }
         } else if let Some((text, at)) = section.string(key, problems) {
             match text.parse::<VariableTemplate>() {
                 Ok(template) => {
@@ -119,8 +126,8 @@ pub(super) fn read(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> En
     env
 }
 
-/// Parses `{ secret = "shop-db-url" }`.
-fn read_secret(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<SecretUse> {
+/// Parses `{ secret = "shop-db-url" }`. Also returns whether it has `as = "mount"`.
+fn read_secret(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<(SecretUse, bool)> {
     table.check_keys(SECRET_KEYS, problems);
     if table.get("secret").is_none() {
         let what = "a variable is a string, or names a secret: `{ secret = \"db-url\" }`";
@@ -135,16 +142,12 @@ fn read_secret(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<S
             return None;
         }
     };
-    let file = match table.get("as") {
-        None => false,
-        Some(_) => {
-            let (text, at) = table.string("as", problems)?;
-            if text != "file" {
-                let what = "the only other form is \"file\": the variable then holds the path of a file with the value";
-                problems.add(at, &table.path_of("as"), what);
-            }
-            true
-        }
+    let Some((form, at)) = table.string("as", problems) else {
+        return Some((SecretUse { secret, file: false }, false));
     };
-    Some(SecretUse { secret, file })
+    if !["file", "mount"].contains(&form.as_str()) {
+        let what = "expected \"file\", for a variable with the path of a file, or \"mount\", for that file without a variable";
+        problems.add(at, &table.path_of("as"), what);
+    }
+    Some((SecretUse { secret, file: true }, form == "mount"))
 }

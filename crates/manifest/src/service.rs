@@ -158,6 +158,8 @@ pub(super) fn read(
         working_dir: defaults.working_dir.clone(),
         env: env.values,
         secrets: env.secrets,
+        mounted_secrets: env.mounted_secrets,
+        compose_inputs: Default::default(),
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),

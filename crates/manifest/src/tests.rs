@@ -257,7 +257,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "public = true",
         "env = { A = { secret = \"x\", as = \"text\" } }",
-        "atoll.toml:10:34: service.web.env.A.as: the only other form is \"file\"",
+        "atoll.toml:10:34: service.web.env.A.as: expected \"file\", for a variable",
     ),
     (
         "public = true",

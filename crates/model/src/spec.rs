@@ -214,6 +214,13 @@ pub struct ServiceSpec {
     /// Whether a program without a port is restarted when it exits.
     #[serde(default, skip_serializing_if = "RestartPolicy::is_always")]
     pub restart: RestartPolicy,
+    /// The variables whose values were filled into its Compose file, and its optional `env_file`s as `file:PATH`. A later
+    /// deploy of that file must have them too.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub compose_inputs: BTreeSet<String>,
+    /// The entries of `secrets` that a container gets only as files in `/run/secrets`, without a variable.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub mounted_secrets: BTreeSet<String>,
     /// The hosts on which its instances and jobs may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_selector: Option<crate::Selector>,
@@ -512,6 +519,11 @@ impl ServiceSpec {
                 "stop_signal",
                 self.stop_signal.is_some() && (self.is_external() || self.image.is_some()),
                 "this field is for a program that a host runs without an image",
+            ),
+            (
+                "env",
+                !self.mounted_secrets.is_empty() && self.image.is_none(),
+                "only a container has `/run/secrets`: write `as = \"file\"`",
             ),
             ("restart", is_job && !self.restart.is_always(), job),
             (

@@ -2872,6 +2872,8 @@ export type ServiceSpec = {
   catalogs?: Catalog[];
   /** Health checks. Without any, the port must accept connections; without a port, the program must run. */
   checks: Check[];
+  /** The variables whose values were filled into its Compose file, and its optional `env_file`s as `file:PATH`. A later deploy of that file must have them too. */
+  compose_inputs?: string[];
   /** How its container is set up. */
   container?: ContainerSpec;
   /** How long a replaced instance may finish its open requests, ms. */
@@ -2908,6 +2910,8 @@ export type ServiceSpec = {
   microvm?: boolean;
   /** How long the first new instance must have been healthy before old ones drain or the deploy ends, ms. Default: the platform's default. */
   min_healthy_ms?: number | null;
+  /** The entries of `secrets` that a container gets only as files in `/run/secrets`, without a variable. */
+  mounted_secrets?: string[];
   /** Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1. */
   network_identity?: boolean;
   /** The port of a program without an image, for hosts that isolate instances. Default: the host picks one. */

@@ -93,9 +93,10 @@ pub(crate) fn uploaded_files(mounts: &[FileMount], bundle: &Path) -> io::Result<
 pub(crate) fn secret_files(spec: &ServiceSpec, values: &mut BTreeMap<String, String>) -> Vec<Mount> {
     let files = spec.secrets.iter().filter(|(_, used)| used.file);
     let mounts = files.filter_map(|(variable, _)| {
-        let path = values.get_mut(variable)?;
-        let target = format!("{SECRETS}/{variable}");
-        let source = PathBuf::from(std::mem::replace(path, target.clone()));
+        let (source, target) = (PathBuf::from(values.remove(variable)?), format!("{SECRETS}/{variable}"));
+        if !spec.mounted_secrets.contains(variable) {
+            values.insert(variable.clone(), target.clone());
+        }
         Some(Mount { source, target, is_writable: false })
     });
     mounts.collect()

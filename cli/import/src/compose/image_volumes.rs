@@ -8,8 +8,7 @@ use crate::notes::Notes;
 
 /// Gives a database a volume for its data if it has none there.
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
-    let base = draft.dockerfile.as_deref().and_then(crate::dockerfile::base_image);
-    let image = base.or_else(|| draft.image.clone()).filter(|_| ports::of_store(draft).is_some());
+    let image = draft.base_image().filter(|_| ports::of_store(draft).is_some());
     let Some(folder) = image.as_deref().and_then(images::data_folder) else { return };
     let service = &draft.service;
     let own = service.env.iter().find(|variable| variable.name == "PGDATA");

@@ -1,6 +1,6 @@
 //! `depends_on` and `links`: which services start before others.
 
-use super::Draft;
+use super::{Draft, images, ports};
 use crate::app::Protocol;
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
@@ -69,10 +69,16 @@ pub(super) fn needs<'d>(drafts: &'d [Draft], draft: &'d Draft) -> impl Iterator<
 /// Whether a service runs once, to its end.
 pub(super) fn is_one_off(drafts: &[Draft], at: usize) -> bool {
     let draft = &drafts[at];
+    let words = || draft.service.name.split('-');
+    let is_named_so = words().any(|word| NAMES.contains(&word)) && words().all(|word| word != "worker");
+    is_awaited(drafts, draft)
+        || is_named_so && !draft.always_restarts() && draft.ports.is_empty() && drafts.len() > 1
+}
+
+/// Whether another service waits for its success.
+pub(super) fn is_awaited(drafts: &[Draft], draft: &Draft) -> bool {
     let mut dependencies = drafts.iter().flat_map(|other| &other.dependencies);
-    let is_awaited = dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source());
-    let is_named_so = draft.service.name.split('-').any(|word| NAMES.contains(&word));
-    is_awaited || is_named_so && !draft.always_restarts() && draft.ports.is_empty() && drafts.len() > 1
+    dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source())
 }
 
 /// The services that others depend on, each after those that it depends on. One that may need the result of a one-off
@@ -84,7 +90,8 @@ pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
     let is_candidate = |at: &usize| {
         let follows =
             |job: &&Draft| job.service.container == drafts[*at].service.container && !is_needed_by(job, *at);
-        drafts.iter().any(|draft| is_needed_by(draft, *at)) && !jobs.iter().any(follows)
+        (drafts.iter().any(|draft| is_needed_by(draft, *at)) || is_sole_database(drafts, *at))
+            && !jobs.iter().any(follows)
     };
     let candidates: Vec<usize> = (0..drafts.len()).filter(is_candidate).collect();
     let (mut order, is_deploy) = (Vec::new(), notes.is_deploy());
@@ -107,6 +114,16 @@ pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
         }
     }
     order.into_iter().map(|at| drafts[at].service.name.clone()).collect()
+}
+
+/// Whether a service is a database without peers, which can start by itself. It does so also if nothing names it in
+/// `depends_on`: a client that exits would fail the deploy, and the rollback would interrupt the database's setup.
+fn is_sole_database(drafts: &[Draft], at: usize) -> bool {
+    let port = ports::of_store(&drafts[at]);
+    drafts.len() > 1
+        && port.is_some()
+        && drafts[at].base_image().is_some_and(|image| images::data_folder(&image).is_some())
+        && drafts.iter().filter(|other| ports::of_store(other) == port).count() == 1
 }
 
 /// Lists what a release command needs under `calls`, so that it waits for that. Names resolve without it, and a call

@@ -6,7 +6,7 @@ use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 
 /// Commands for which services use a database's image without its server.
-const TOOLS: &[&str] = &[
+pub(super) const TOOLS: &[&str] = &[
     "tail",
     "while",
     "cron",
@@ -115,12 +115,11 @@ fn parse(text: &str, line: usize) -> Option<impl Iterator<Item = Port> + use<>> 
 
 /// The port of a database, cache or queue: that of its command, or its image's.
 pub(super) fn of_store(draft: &Draft) -> Option<u16> {
-    if draft.service.name.contains("backup") || runs_tool(draft) {
+    if draft.is_client || draft.service.name.contains("backup") || runs_tool(draft) {
         // It has the image for its tools.
         return None;
     }
-    let base = || draft.dockerfile.as_deref().and_then(crate::dockerfile::base_image);
-    let usual = images::store_port(&base().or_else(|| draft.image.clone())?)?;
+    let usual = images::store_port(&draft.base_image()?)?;
     let line = draft.words().map(String::as_str).collect::<Vec<_>>().join(" ");
     let words: Vec<&str> = line.split([' ', '=']).collect();
     let of_option = |pair: &[&str]| match pair {

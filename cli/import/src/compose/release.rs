@@ -13,6 +13,12 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     let mut merged = Vec::new();
     for at in one_offs.iter().copied() {
         let job = &drafts[at];
+        let is_awaited = order::is_awaited(drafts, job);
+        if !is_awaited {
+            let what = "by its name, it is a one-off that runs when it changes, or a secret or a dependency's volume does; \
+                        with `service_completed_successfully`, it runs at each deploy";
+            notes.assumed(job.service.line, &job.key, what);
+        }
         if order::needs(drafts, job).any(|needed| one_offs.contains(&needed)) {
             let what = "release commands run at the same time, so this one can't wait for another: join both in one command";
             notes.todo(job.service.line, &job.key_of("depends_on"), what);
@@ -30,13 +36,16 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
         others.sort_by_key(|other| !order::needs(drafts, &drafts[*other]).any(|needed| needed == at));
         match others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?))) {
             Some((owner, command)) => {
+                let variables = job.service.compose_inputs.clone();
                 let owner = &mut drafts[owner];
+                owner.service.compose_inputs.extend(variables);
+                owner.service.has_awaited_command = is_awaited;
                 (owner.service.release_command, owner.release_needs) = (command, names);
                 owner.dependencies.extend(dependencies);
                 merged.push(at);
             }
             None => {
-                drafts[at].release_needs = names;
+                (drafts[at].release_needs, drafts[at].service.has_awaited_command) = (names, is_awaited);
                 keep_apart(&mut drafts[at], notes);
             }
         }
@@ -105,7 +114,7 @@ fn keep_apart(job: &mut Draft, notes: &mut Notes) {
     service.checks.clear();
     service.volumes.clear();
     service.further_ports.clear();
-    let what = "no other service has its image and variables, so it is a cron job with a release command: it runs before \
-                each deploy that changes it, and also on 29 February";
+    let what = "no other service has its image and variables, so it is a cron job with a release command: it runs \
+                before deploys, and also on 29 February";
     notes.lost(service.line, &job.key, what);
 }

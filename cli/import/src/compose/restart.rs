@@ -56,7 +56,11 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
         let is_owner = volumes.any(|volume| volume.owner.as_ref() == Some(&draft.service.name));
         match &draft.restart {
             Some(setting) if draft.service.listens => {
-                notes.lost(setting.line, &setting.key, "a service that listens is always restarted");
+                notes.lost(
+                    setting.line,
+                    &setting.key,
+                    "it has a port, or the image of a server, and so it is always restarted",
+                );
             }
             None if draft.service.listens => {}
             _ if is_owner => {

@@ -72,15 +72,19 @@ fn secret(grant: &Grant, draft: &mut Draft, project: &mut Project<'_>, notes: &m
         );
         notes.todo(*line, &key, what);
     }
-    let file = Setting::SecretFile(project.variables.secrets.named(source, value).to_string());
-    // Atoll names the file after its variable, so a variable of the file's name keeps the path.
+    let marker = project.variables.secrets.named(source, value).to_string();
+    // The file is named after its entry in `env`.
     let name = path.strip_prefix(FOLDER).and_then(|rest| rest.strip_prefix('/')).unwrap_or_default();
     let env = &mut draft.service.env;
     if is_environment_name(name) && env.iter().all(|variable| variable.name != name) {
-        notes.lost(*line, &key, "every user can read the file, and a variable of the same name has its path");
-        return env.push(Variable { name: name.to_owned(), line: *line, value: file });
+        notes.lost(*line, &key, "every user can read the file");
+        return env.push(Variable {
+            name: name.to_owned(),
+            line: *line,
+            value: Setting::SecretMount(marker),
+        });
     }
-    let pointer = Setting::Text(path.clone());
+    let (pointer, file) = (Setting::Text(path.clone()), Setting::SecretFile(marker));
     let pointers = env.iter_mut().filter(|variable| variable.value == pointer);
     match pointers.map(|variable| variable.value = file.clone()).count() {
         0 => notes.todo(

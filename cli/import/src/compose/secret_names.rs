@@ -68,7 +68,7 @@ fn is_made_of(stored: &str, base: &str, users: &Services<'_>) -> bool {
 /// The texts of a service that can have markers.
 fn texts(draft: &Draft) -> impl Iterator<Item = &String> {
     let variables = draft.service.env.iter().filter_map(|variable| match &variable.value {
-        Setting::Text(text) | Setting::SecretFile(text) => Some(text),
+        Setting::Text(text) | Setting::SecretFile(text) | Setting::SecretMount(text) => Some(text),
         _ => None,
     });
     let checks = draft.service.checks.iter();

@@ -146,11 +146,15 @@ pub(super) fn finish(
 ) -> SecretValues {
     let (table, mut values) = (&project.variables.secrets, SecretValues::default());
     for variable in drafts.iter_mut().flat_map(|draft| &mut draft.service.env) {
-        let (Setting::Text(text) | Setting::SecretFile(text)) = &variable.value else { continue };
+        let (Setting::Text(text) | Setting::SecretFile(text) | Setting::SecretMount(text)) = &variable.value
+        else {
+            continue;
+        };
         let used: Vec<&Secret> = text.chars().filter_map(|char| table.get(char)).collect();
         let Some(first) = used.first() else { continue };
         variable.value = match (&variable.value, text.chars().count()) {
             (Setting::SecretFile(_), _) => Setting::SecretFile(first.name.clone()),
+            (Setting::SecretMount(_), _) => Setting::SecretMount(first.name.clone()),
             (_, 1) => Setting::Secret(Some(first.name.clone())),
             _ => Setting::Template(template(text, table, project.deployed.is_some())),
         };

@@ -94,8 +94,14 @@ fn env_files(
             }
         };
         let path = project.path(line, &path);
+        let input = format!("file:{path}");
         if project.folder.kind(&path) != PathKind::File {
             match is_required {
+                false if project.deployed.is_some_and(|app| app.compose_inputs.contains(&input)) => notes.todo(
+                    line,
+                    &key,
+                    format!("the last deploy had `{path}`, which is missing here: provide it, or take it out of `env_file`"),
+                ),
                 true => notes.todo(
                     line,
                     &key,
@@ -109,6 +115,7 @@ fn env_files(
             }
             continue;
         }
+        project.variables.used.extend((!is_required).then_some(input));
         let text = project.text(&path, line)?;
         for mut assignment in
             dotenv::read(&text, notes.add_file(&path), is_raw, &mut project.variables, notes)?

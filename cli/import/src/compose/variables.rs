@@ -5,7 +5,7 @@ use crate::notes::Notes;
 use crate::secrets::{is_secret_as_a_whole, is_secret_name};
 use crate::tree::{Node, Value};
 use crate::{DeployedApp, ImportError, SourceFolder};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -26,6 +26,8 @@ pub(super) struct Variables<'a> {
     /// What the earlier lines of an `env_file` set, while it is read.
     pub(super) local: HashMap<String, String>,
     pub(super) secrets: SecretTable,
+    /// The inputs of the service that is being read: see [`atoll_model::ServiceSpec::compose_inputs`].
+    pub(super) used: BTreeSet<String>,
     filled_bytes: usize,
 }
 
@@ -52,8 +54,8 @@ enum Part {
 
 impl<'a> Variables<'a> {
     pub(super) fn new(folder: &'a dyn SourceFolder, deployed: Option<&'a DeployedApp>) -> Self {
-        let (defined, local, secrets) = Default::default();
-        Self { folder, deployed, defined, local, secrets, filled_bytes: 0 }
+        let (defined, local, secrets, used) = Default::default();
+        Self { folder, deployed, defined, local, secrets, used, filled_bytes: 0 }
     }
 
     /// A variable that configures Compose itself, such as `COMPOSE_PROFILES`.
@@ -163,6 +165,8 @@ impl<'a> Variables<'a> {
         let own = self.folder.variable(name).filter(|value| !value.contains(is_marker));
         if let Some(value) = own.or_else(|| self.defined.get(name).or_else(|| self.local.get(name)).cloned())
         {
+            // An empty value is how a user gives a variable up.
+            self.used.extend((!value.is_empty()).then(|| name.to_owned()));
             return match place.takes_secrets {
                 true => {
                     self.secrets.note_variable(name, &value);
@@ -172,15 +176,24 @@ impl<'a> Variables<'a> {
             };
         }
         // Before any default: a deploy from a machine without `.env` must not reset a password.
-        let is_stored = place.takes_secrets && self.deployed?.secrets.contains(name);
-        is_stored.then(|| {
+        let deployed = self.deployed?;
+        if place.takes_secrets && deployed.secrets.contains(name) {
             notes.lost(
                 place.line,
                 place.key,
                 format!("`{name}` is not set here, so the app's secret keeps its value"),
             );
-            self.secrets.named(name, None).to_string()
-        })
+            self.used.insert(name.to_owned());
+            return Some(self.secrets.named(name, None).to_string());
+        }
+        if deployed.compose_inputs.contains(name) {
+            let what = format!(
+                "`{name}` had a value in the last deploy, and has none here: set it in `.env` or in the environment, or \
+                 deploy once with `{name}=` to go without it"
+            );
+            notes.todo(place.line, place.key, what);
+        }
+        None
     }
 
     /// A marker in the place of a value that is a secret.

@@ -219,6 +219,54 @@ fn a_service_without_a_port_keeps_its_restart_policy() {
 }
 
 #[test]
+fn a_variable_of_the_last_deploy_must_be_set_again() {
+    let text = "services:\n  web: { image: a, ports: ['${BIND:-0.0.0.0}:80:80'], environment: { DB: '${DB:-sqlite}' } }";
+    let (_, first) = deployed(text, &[(".env", "BIND=127.0.0.1\nDB=postgres\nCOMPOSE_PROFILES=a\nOTHER=1")]);
+    let compose_inputs = first.compose_inputs["web"].clone();
+    assert_eq!(Vec::from_iter(&compose_inputs), ["BIND", "COMPOSE_PROFILES", "DB"]);
+    let app = DeployedApp { compose_inputs, ..DeployedApp::default() };
+    assert_eq!(to_do(&imported(text, &[], Some(&app)).1).len(), 3);
+    let (_, emptied) = imported(text, &[(".env", "BIND=\nDB=\nCOMPOSE_PROFILES=")], Some(&app));
+    assert!(to_do(&emptied).is_empty() && emptied.compose_inputs["web"].is_empty());
+}
+
+#[test]
+fn an_optional_env_file_of_the_last_deploy_must_be_there_again() {
+    let text = "services: { web: { image: a, env_file: [{ path: prod.env, required: false }] } }";
+    let compose_inputs = deployed(text, &[("prod.env", "DEBUG=0")]).1.compose_inputs["web"].clone();
+    let app = DeployedApp { compose_inputs, ..DeployedApp::default() };
+    assert_eq!(to_do(&imported(text, &[], Some(&app)).1).len(), 1);
+    assert!(to_do(&deployed(text, &[]).1).is_empty());
+}
+
+#[test]
+fn an_unknown_script_that_depends_on_its_image_s_server_is_a_client() {
+    let text = "services:\n  db: { image: postgres }\n  load: { image: postgres, command: /s/seed.sh, depends_on: [db] }";
+    assert_eq!(port(&deployed(text, &[]).0, "load").1, Protocol::None);
+}
+
+#[test]
+fn a_sole_database_starts_first_and_its_scripts_are_clients() {
+    let text = "services:\n  db: { image: 'postgres:17' }\n  migration-worker: { image: a }\n  \
+                dump: { image: 'postgres:17', command: [bash, /job.sh], volumes: ['./job.sh:/job.sh:ro'] }";
+    let (manifest, import) = deployed(text, &[("job.sh", "set -e\npg_dump -h db | upload")]);
+    assert_eq!((port(&manifest, "dump").1, import.start_first), (Protocol::None, vec!["db".to_owned()]));
+    assert!(service(&manifest, "migration-worker").schedule.is_none());
+    let (manifest, import) =
+        deployed(text, &[("job.sh", "pg_isready -h db\npg_basebackup -h db\nexec postgres")]);
+    assert_eq!((port(&manifest, "dump").1, import.start_first.len()), (Protocol::Tcp, 0));
+}
+
+#[test]
+fn a_secret_file_sets_no_variable() {
+    let text = "services: { web: { image: a, secrets: [KEY], environment: { JWT_SECRET_V2: abc } } }\n\
+                secrets: { KEY: { file: key } }";
+    let (manifest, import) = deployed(text, &[("key", "value")]);
+    assert_eq!(Vec::from_iter(&service(&manifest, "web").mounted_secrets), ["KEY"]);
+    assert!(!import.manifest.contains("abc"));
+}
+
+#[test]
 fn two_spellings_of_a_folder_are_one_volume() {
     let text = "services:\n  app: { image: a, expose: [80], volumes: ['./data:/data'] }\n  \
                 web: { image: a, expose: [80], volumes: ['/project/data:/srv'] }";

@@ -16,7 +16,7 @@ use atoll_import::{DeployedApp, DeployedVolume, Import, SecretValues};
 use atoll_manifest::Manifest;
 use atoll_model::app::CompiledApp;
 use atoll_model::secret::GeneratedSecret;
-use atoll_model::{RegionName, SecretName, ServiceName};
+use atoll_model::{RegionName, SecretName, ServiceName, ServiceSpec, Volume};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,11 +26,15 @@ use std::path::Path;
 #[derive(Debug, Default)]
 pub(super) struct Preparation {
     secrets: SecretValues,
-    /// The secrets that the app has already.
-    stored: BTreeSet<String>,
-    /// New services that others depend on.
+    /// The secrets that the app has already, with their versions.
+    stored: BTreeMap<String, u64>,
+    /// Services that others depend on, and that are new or get a new volume.
     start_first: Vec<ServiceName>,
-    /// Whether a secret that running services use has got another value.
+    /// The services with a release command, and whether others await its success.
+    commands: BTreeMap<String, bool>,
+    /// Whether a service that starts first has an empty volume.
+    has_new_data: bool,
+    /// Whether a stored secret has got another value.
     has_changed_secrets: bool,
 }
 
@@ -39,11 +43,19 @@ pub(super) struct Preparation {
 struct Existing {
     app: DeployedApp,
     services: BTreeSet<String>,
+    secret_versions: BTreeMap<String, u64>,
     /// Where it runs, preferably where it has data.
     region: Option<RegionName>,
 }
 
 impl Existing {
+    /// Whether a service is new, or has a new volume: a migration must not run before it has that.
+    fn lacks(&self, service: &str, spec: &ServiceSpec) -> bool {
+        let own = || self.app.volumes.iter().filter(|((owner, _), _)| owner == service);
+        let is_new = |volume: &Volume| own().all(|(_, old)| old.name != volume.name.as_str());
+        !self.services.contains(service) || spec.volumes.iter().any(is_new)
+    }
+
     fn add_mounts(&mut self, service: &str, mounts: Vec<VolumeMountView>) {
         for VolumeMountView { name, path, source } in mounts {
             self.app.volumes.insert((service.to_owned(), path), DeployedVolume { name, source });
@@ -61,7 +73,7 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
     let mut regions = regions(&api).await?;
     // The app's name is in the file, and what the app has decides how the file is read.
     let existing = existing(&api, &source.for_deploy(&regions, &DeployedApp::default())?.app).await?;
-    if let Some(own) = existing.region {
+    if let Some(own) = existing.region.clone() {
         regions.retain(|region| *region != own);
         regions.insert(0, own);
     }
@@ -71,15 +83,30 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
     let mut manifest =
         atoll_manifest::parse(&import.manifest, &name, &source.here()).map_err(|errors| invalid(&errors))?;
     for (service, spec) in &mut manifest.services {
+        spec.compose_inputs = import.compose_inputs.get(service.as_str()).cloned().unwrap_or_default();
         for volume in &mut spec.volumes {
             volume.source =
                 import.volume_sources.get(&(service.to_string(), volume.name.to_string())).cloned();
         }
     }
-    let new = import.start_first.iter().filter(|service| !existing.services.contains(*service));
-    let start_first = new.filter_map(|service| service.parse().ok()).collect();
-    let (secrets, stored) = (import.secrets, existing.app.secrets);
-    Ok((manifest, Preparation { secrets, stored, start_first, has_changed_secrets: false }))
+    let dependencies = import
+        .start_first
+        .iter()
+        .filter_map(|name| manifest.services.get_key_value(&name.parse::<ServiceName>().ok()?));
+    let start_first: Vec<ServiceName> = dependencies
+        .filter(|(name, spec)| existing.lacks(name.as_str(), spec))
+        .map(|(name, _)| name.clone())
+        .collect();
+    let has_new_data = start_first.iter().any(|name| !manifest.services[name].volumes.is_empty());
+    let with_command = manifest.services.iter().filter(|(_, spec)| !spec.release_command.is_empty());
+    let commands = with_command
+        .map(|(name, _)| (name.to_string(), import.awaited_commands.contains(name.as_str())))
+        .collect();
+    let (secrets, stored) = (import.secrets, existing.secret_versions);
+    Ok((
+        manifest,
+        Preparation { secrets, stored, start_first, commands, has_new_data, has_changed_secrets: false },
+    ))
 }
 
 async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
@@ -94,10 +121,11 @@ async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
 async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let mut found = Existing::default();
     let secrets = api.list_as::<SecretView>(&format!("/v1/apps/{app}/secrets")).await?;
-    for SecretView { name, used_by, .. } in secrets {
+    for SecretView { name, used_by, version, .. } in secrets {
         let users = used_by.iter().filter_map(|user| user.strip_prefix(app)?.strip_prefix('/'));
         let users = BTreeSet::from_iter(users.map(str::to_owned));
         found.app.secret_users.extend((!users.is_empty()).then(|| (name.clone(), users)));
+        found.secret_versions.insert(name.clone(), version);
         found.app.secrets.insert(name);
     }
     let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else {
@@ -123,6 +151,8 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
             let mut regions = spec["regions"].as_object().into_iter().flatten();
             found.region = regions.find_map(|(name, _)| name.parse().ok());
         }
+        let variables = spec["compose_inputs"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        found.app.compose_inputs.extend(variables.map(str::to_owned));
         found.add_mounts(service, mounts);
         found.services.insert(service.clone());
     }
@@ -136,9 +166,9 @@ fn report(source: &Source, import: &Import, region: Option<&RegionName>) -> Outc
         notes.map(|note| import::line(&source.name, note))
     };
     if lines(true).next().is_some() {
-        let what = format!("{} needs what Atoll can't give it; nothing was deployed", source.name);
+        let what = format!("{} can't be deployed as it is; nothing was changed", source.name);
         return Err(Failure::usage(what).details(lines(true)).fix(format!(
-            "change the file or override it, or write a manifest with `atoll import {}` and edit that",
+            "correct these, or write a manifest with `atoll import {}` and edit that",
             source.name
         )));
     }
@@ -174,12 +204,25 @@ impl Preparation {
         } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
             self.secrets.values.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
             self.start_first.clear();
+            self.commands.retain(|name, _| service.is_some_and(|service| service.as_str() == name));
         }
+    }
+
+    /// The query parameters of the deploy that follows [`Self::run`].
+    ///
+    /// Each `docker compose up` runs all one-off services, but ignores the failure of one that nobody awaits. Such a
+    /// failure would stop a deploy, so those run again only with new secrets or on new data.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = String> + use<> {
+        let is_due = |is_awaited: bool| is_awaited || self.has_changed_secrets || self.has_new_data;
+        let due = self.commands.iter().filter(|(_, is_awaited)| is_due(**is_awaited));
+        let due = Vec::from_iter(due.map(|(name, _)| name.as_str()));
+        let commands = (!due.is_empty()).then(|| format!("run_release_commands={}", due.join(",")));
+        commands.into_iter().chain((!self.secrets.values.is_empty()).then(|| "apply_secrets=true".to_owned()))
     }
 
     /// Makes an app acceptable for a plan, which sets no secrets: control takes the missing ones as generated.
     pub(super) fn for_plan(&self, mut app: CompiledApp) -> CompiledApp {
-        let missing = self.secrets.values.keys().filter(|name| !self.stored.contains(*name));
+        let missing = self.secrets.values.keys().filter(|name| !self.stored.contains_key(*name));
         let generated = GeneratedSecret { length: *GeneratedSecret::LENGTH.start() };
         app.generated_secrets
             .extend(missing.filter_map(|name| Some((name.parse::<SecretName>().ok()?, generated))));
@@ -193,7 +236,7 @@ impl Preparation {
         {
             change["detail"] = json!("from the Compose file or its variables");
         }
-        let stored = self.secrets.values.keys().filter(|name| self.stored.contains(*name));
+        let stored = self.secrets.values.keys().filter(|name| self.stored.contains_key(*name));
         let stored: Vec<&str> = stored.map(String::as_str).collect();
         if !stored.is_empty() {
             let names = stored.join(", ");
@@ -220,24 +263,28 @@ impl Preparation {
             .map_err(|failure| busy_fix(in_file(manifest, failure), manifest.app.as_str()))?;
         let (name, values) = (app.app.as_str(), &self.secrets.values);
         if !values.is_empty() {
-            // The deploy takes over the restarts that a changed value begins.
-            let mut body = json!({ "values": values, "restart": true });
+            // The last deploy restarts their users, after its release commands and with their new revisions.
+            let mut body = json!({ "values": values, "restart": false });
             // A default must not replace the value that a machine with the variable has set.
             let incomplete = self.secrets.unset_variables.iter();
-            let incomplete = BTreeMap::from_iter(incomplete.filter(|(name, _)| self.stored.contains(*name)));
+            let incomplete =
+                BTreeMap::from_iter(incomplete.filter(|(name, _)| self.stored.contains_key(*name)));
             if !incomplete.is_empty() {
                 body["create_only"] = json!(Vec::from_iter(incomplete.keys()));
             }
             let answer = api.change(Method::PATCH, &format!("/v1/apps/{name}/secrets"), Some(&body)).await;
             let answer = answer.map_err(|failure| with_unset_variables(failure, &incomplete))?;
-            self.has_changed_secrets = !decode::<SecretsResponse>(&answer)?.restarts.is_empty();
+            let is_changed = |secret: &SecretView| {
+                self.stored.get(&secret.name).is_some_and(|version| *version != secret.version)
+            };
+            self.has_changed_secrets = decode::<SecretsResponse>(&answer)?.secrets.iter().any(is_changed);
             out::note(&format!(
                 "{name}  secrets set: {}",
                 Vec::from_iter(values.keys().map(String::as_str)).join(", ")
             ));
         }
         for service in &self.start_first {
-            out::note(&format!("{name}/{service}  starts first, because others depend on it"));
+            out::note(&format!("{name}/{service}  starts first, because others need it"));
             // The whole app has passed the check. On its own, this part would seem to leave the others' data behind.
             let answer = watch::send(api, app, &format!("?{}&leave_data=true", of_service(service))).await;
             let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
@@ -250,8 +297,8 @@ impl Preparation {
     pub(super) fn note_failure(&self, failure: &Failure) {
         if self.has_changed_secrets && failure.exit != Exit::Interrupted {
             out::note(
-                "warning: the changed secrets keep their new values, and instances get them at their next start: to go \
-                 back, deploy the file with the previous values",
+                "warning: the changed secrets keep their new values, and `atoll status` names the services that run with \
+                 the previous ones: to go back, deploy the file with the previous values",
             );
         }
     }

@@ -1,7 +1,7 @@
 //! Finds out whether a deploy would be accepted now, for clients that must change something else before they send it.
 
 use crate::api::{Api, Problem};
-use crate::apps::{Caller, accept, volume_warnings};
+use crate::apps::{AcceptOptions, Caller, accept, volume_warnings};
 use crate::state::store::StoreError;
 use atoll_model::app::CompiledApp;
 use std::convert::Infallible;
@@ -33,7 +33,8 @@ pub(super) async fn check(
         };
         // The log says that a deploy was accepted, so it must show that this one is not real.
         let _span = tracing::info_span!("dry run").entered();
-        let accepted = confirmed.and_then(|()| accept(change, &context, &caller, &app, confirm, None));
+        let options = AcceptOptions { confirmed_removals: confirm, ..AcceptOptions::default() };
+        let accepted = confirmed.and_then(|()| accept(change, &context, &caller, &app, options));
         Err(accepted.map_or_else(|rejection| Verdict::Refused(rejection.into()), |_| Verdict::Accepted))
     });
     match attempt.await {

@@ -239,7 +239,7 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
             let set = crate::apps::secrets::set(change, &context, &caller, None, &values, false);
             set.unwrap();
         }
-        let first = accept(change, &context, &caller, &old, None, None).map_err(refused)?;
+        let first = accept(change, &context, &caller, &old, Default::default()).map_err(refused)?;
         crate::apps::promote(change, &context, &org, &first.deploy)?;
         crate::apps::finish(change, context.now_ms, &org, &first.deploy)?;
         let hosts = |change: &crate::state::store::Change<'_>| {
@@ -254,7 +254,7 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
         };
         let before = hosts(change);
         let plan = plan_changes(change, &context, &org, &new).map_err(refused)?;
-        let second = accept(change, &context, &caller, &new, None, None).map_err(refused)?;
+        let second = accept(change, &context, &caller, &new, Default::default()).map_err(refused)?;
         crate::apps::promote(change, &context, &org, &second.deploy)?;
         let details =
             plan.iter().filter(|one| one.action != "keep").map(|one| format!("{} {}", one.name, one.detail));

@@ -176,7 +176,9 @@ impl Trial {
         let app = compile("shop", new, crashes);
         self.platform
             .control
-            .command(move |change, context, caller| apps::accept(change, context, caller, &app, None, None))
+            .command(move |change, context, caller| {
+                apps::accept(change, context, caller, &app, Default::default())
+            })
             .await
             .unwrap();
         self.model.begin(new);
@@ -278,7 +280,7 @@ impl Trial {
         app.services.retain(|name, _| name.as_str() == "web");
         let accepted = self.platform.control.command(move |change, context, caller| {
             let app = preview::adapt(context, app);
-            apps::accept(change, context, caller, &app, None, None)
+            apps::accept(change, context, caller, &app, Default::default())
         });
         accepted.await.unwrap();
         assert!(self.platform.wait("shop-pr").await);

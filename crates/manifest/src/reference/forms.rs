@@ -45,7 +45,11 @@ pub(super) fn of(path: &str, row: &Row, section: impl Fn(&str) -> Value) -> Opti
             string(),
             table(&[
                 ("secret", string(), "The secret's name"),
-                ("as", choice(&["file"]), "The variable holds the path of a file with the value"),
+                (
+                    "as",
+                    choice(&["file", "mount"]),
+                    "The value is in a file. With `file`, the variable holds its path",
+                ),
             ]),
         )),
         "secrets" => map(table(&[

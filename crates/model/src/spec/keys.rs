@@ -247,7 +247,13 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             value can come from a [secret](../guides/apps/secrets.md), or contain the \
             [references](../guides/apps/secrets.md#use-a-secret-inside-a-value) `${secret:NAME}` and \
             `${var:NAME}`",
-        restarts: fields!(env, secrets, templates),
+        restarts: fields!(env, secrets, templates, mounted_secrets),
+        needs: &[Requirement {
+            feature: Feature("mounted-secrets"),
+            scope: Scope::OwnHosts,
+            field: "mounted_secrets",
+            is_used: |spec| !spec.mounted_secrets.is_empty(),
+        }],
     }
     "labels" {
         example: r#"labels = { team = "shop" }"#,
@@ -486,6 +492,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
 pub static INHERITED: &[ServiceKey] = service_keys! {
     "folder" { restarts: fields!(working_dir), }
     "program" { restarts: fields!(program), }
+    "compose inputs" { adjusts: fields!(compose_inputs), }
     "allow" { adjusts: fields!(allow), }
     "tcp" { adjusts: fields!(listeners => |spec| spec.listeners.iter().filter(|one| !one.udp).collect::<Vec<_>>()), }
     "udp" { adjusts: fields!(listeners => |spec| spec.listeners.iter().filter(|one| one.udp).collect::<Vec<_>>()), }

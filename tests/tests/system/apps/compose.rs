@@ -97,13 +97,26 @@ fn a_compose_file_is_deployed_as_it_is() {
     let stored = platform.atoll().run(&["revisions", "stack", "-o", "json"]).expect_code(0).stdout;
     assert!(!stored.contains("first-value"), "{stored}");
 
-    // Only the secret differs, so the deploy must carry out its restart.
+    // Only the secret differs, so the deploy must carry out its restart. As under Compose, the one-offs run again.
     write(".env", "DB_PASSWORD=second-value");
     let _changed = run("deploy").expect_code(0);
-    assert_eq!(served("/state"), "hello http://app:second-value@the-db:5432\nmigrated\nseeded\n");
+    assert_eq!(
+        served("/state"),
+        "hello http://app:second-value@the-db:5432\nmigrated\nmigrated\nseeded\nseeded\n"
+    );
     fs::remove_file(folder.join(".env")).unwrap();
     let said = run("deploy").expect_code(0).stderr;
     assert!(said.contains("keeps its value") && said.contains("stack/web  unchanged"), "{said}");
+
+    // A new dependency starts first, and must not bring the new secret to a revision whose migration then fails.
+    write(".env", "DB_PASSWORD=third-value");
+    let cache = "  cache: { image: 'redis:8' }\n";
+    write("compose.yaml", &(COMPOSE.replace("cgi-bin/migrate", "cgi-bin/absent") + cache));
+    let _failed = run("deploy").expect_code(3);
+    assert!(served("/state").contains("second-value"));
+    write("compose.yaml", &format!("{COMPOSE}{cache}"));
+    let _changed = run("deploy").expect_code(0);
+    assert!(served("/state").contains("third-value"));
     let _deleted = platform.atoll().run(&["delete", "stack"]).expect_code(0);
 }
 
@@ -178,11 +191,13 @@ fn data_and_keys_outlast_a_missing_variable_and_a_delete() {
     fs::write(folder.join(".env"), "A=real").unwrap();
     let _first = run(&["deploy", "-f", "compose.yaml"]);
     fs::remove_file(folder.join(".env")).unwrap();
+    let refusal = attempt(&["deploy", "-f", "compose.yaml"]).expect_code(2).stderr;
+    assert!(refusal.contains("`A` had a value in the last deploy"), "{refusal}");
+    let _written = run(&["exec", "notes/web", "--", "sh", "-c", "echo first > /data/note"]);
+    let _deleted = run(&["delete", "notes", "--yes"]);
     let refusal = attempt(&["deploy", "-f", "compose.yaml"]).expect_code(1).stderr;
     assert!(refusal.contains("stored for `app-key`") && refusal.contains("lacks A:"), "{refusal}");
     fs::write(folder.join(".env"), "A=real").unwrap();
-    let _written = run(&["exec", "notes/web", "--", "sh", "-c", "echo first > /data/note"]);
-    let _deleted = run(&["delete", "notes", "--yes"]);
     let _second = run(&["deploy", "-f", "compose.yaml"]);
     assert_eq!(run(&["exec", "notes/web", "--", "busybox", "cat", "/data/note"]).stdout, "first\n");
 }
@@ -195,7 +210,7 @@ services:
     depends_on: { migrate: { condition: service_completed_successfully }, redis: { condition: service_healthy } }
   migrate:
     image: postgres:17
-    command: [sh, -c, 'psql "$$DB_URL" -c "create table migrated ()"']
+    command: [sh, -c, 'psql "$$DB_URL" -c "create table if not exists migrated ()"']
     environment: { DB_URL: "postgres://postgres:spelled-out@db/postgres" }
     depends_on: { db: { condition: service_healthy } }
   db:
@@ -205,6 +220,7 @@ services:
     healthcheck: { test: pg_isready -h 127.0.0.1, interval: 2s, retries: 30 }
   redis:
     image: redis:8
+    volumes: [first:/data]
     command: --requirepass ${REDIS_PASSWORD}
     healthcheck: { test: [CMD, redis-cli, -a, "${REDIS_PASSWORD}", ping] }
 "#;
@@ -229,4 +245,11 @@ fn databases_get_their_passwords_and_their_migration() {
     let planned =
         platform.atoll().run_in(&folder, &["plan", "-f", "compose.yaml", "--exit-code"]).expect_code(0);
     assert!(planned.stderr.contains("can't compare secrets"), "{planned:?}");
+
+    // Redis has its volume as its working directory.
+    let with_new_volumes = DATABASES.replace("./pgdata:", "other:").replace("first:", "second:");
+    fs::write(folder.join("compose.yaml"), with_new_volumes).unwrap();
+    let _deployed =
+        platform.atoll().run_in(&folder, &["deploy", "-f", "compose.yaml", "--leave-data"]).expect_code(0);
+    assert_eq!(sh("stores/db", "psql -U postgres -Atc 'select count(*) from migrated'"), "0\n");
 }

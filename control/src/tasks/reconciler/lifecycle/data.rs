@@ -38,7 +38,7 @@ impl Trial {
         let deploy = self.platform.control.command(move |change, context, caller| {
             change.put(&PlatformDefaults { confirm_left_data: true, ..PlatformDefaults::default() })?;
             volume_warnings::check_unconfirmed(change, &caller.org, &app)?;
-            apps::accept(change, context, caller, &app, None, None)
+            apps::accept(change, context, caller, &app, Default::default())
         });
         let result = deploy.await;
         assert!(matches!(result, Err(DeployRejection::LeavesData(_))), "{result:?}");

@@ -75,8 +75,9 @@ impl Trial {
         let rule = json!({ "match": { "path": guard_path(route) }, "allow": ["192.0.2.0/24"] });
         app.hosts[0].protection.access.push(serde_json::from_value(rule).unwrap());
         let control = &self.platform.control;
-        let accepted = control
-            .command(move |change, context, caller| apps::accept(change, context, caller, &app, None, None));
+        let accepted = control.command(move |change, context, caller| {
+            apps::accept(change, context, caller, &app, Default::default())
+        });
         accepted.await.unwrap();
         self.guards.entry(web.version).or_default().insert(route);
     }

@@ -149,7 +149,7 @@ impl Trial {
         ));
         let accepted = self.control.command(move |change, context, caller| {
             let is_refused = volume_warnings::check_unconfirmed(change, &caller.org, &app).is_err();
-            apps::accept(change, context, caller, &app, None, None).map(|_| is_refused)
+            apps::accept(change, context, caller, &app, Default::default()).map(|_| is_refused)
         });
         accepted.await.unwrap()
     }

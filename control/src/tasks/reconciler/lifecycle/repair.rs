@@ -175,7 +175,7 @@ impl Trial {
             ));
             if is_first || name != POOL {
                 let result = self.region.control.command(move |change, context, caller| {
-                    crate::apps::accept(change, context, caller, &app, None, None).map(drop)
+                    crate::apps::accept(change, context, caller, &app, Default::default()).map(drop)
                 });
                 // Control refuses a deploy while another one is under way.
                 let result = result.await;
