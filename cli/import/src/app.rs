@@ -203,8 +203,8 @@ pub(crate) struct Service {
     pub(crate) stop_timeout_ms: Option<u64>,
     /// See [`atoll_model::ServiceSpec::compose_inputs`].
     pub(crate) compose_inputs: std::collections::BTreeSet<String>,
-    /// Whether its release command is a Compose service whose success others await.
-    pub(crate) has_awaited_command: bool,
+    /// The other services whose release commands stand for Compose services that it awaits.
+    pub(crate) awaits: Vec<String>,
     pub(crate) restart: atoll_model::RestartPolicy,
     pub(crate) strategy: Option<&'static str>,
     pub(crate) remarks: Vec<Remark>,

@@ -138,8 +138,8 @@ pub struct Import {
     pub start_first: Vec<String>,
     /// The volume or folder that each volume stands for, by its service and its name.
     pub volume_sources: BTreeMap<(String, String), String>,
-    /// The services whose release commands must run at each deploy, because others await them.
-    pub awaited_commands: BTreeSet<String>,
+    /// The services that await the release command of another one, each with that one.
+    pub awaited_commands: BTreeMap<String, String>,
     /// Each service's [`atoll_model::ServiceSpec::compose_inputs`].
     pub compose_inputs: BTreeMap<String, BTreeSet<String>>,
 }
@@ -190,8 +190,8 @@ pub fn import(
     });
     let volume_sources = volume_sources.collect();
     let App { secrets, start_first, services, .. } = app;
-    let awaited = services.iter().filter(|service| service.has_awaited_command);
-    let awaited_commands = awaited.map(|service| service.name.clone()).collect();
+    let awaited = |service: &Service| Some((service.name.clone(), service.awaits.first()?.clone()));
+    let awaited_commands = services.iter().filter_map(awaited).collect();
     let compose_inputs = services.into_iter().map(|service| (service.name, service.compose_inputs)).collect();
     Ok(Import {
         manifest,

@@ -37,6 +37,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     }
     let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, args.of.as_deref(), args.service.as_deref())?;
+    preparation.check_service(service.as_ref())?;
     if args.build && manifest.builds.is_empty() {
         let what = format!("no service of {} has `build`", manifest.file);
         return Err(Failure::usage(what).fix("add it, or deploy without --build"));

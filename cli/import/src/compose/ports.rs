@@ -145,7 +145,10 @@ fn runs_tool(draft: &Draft) -> bool {
 
 /// Whether a shell's script runs nothing but clients and common utilities, as in a loop or a seed of data.
 fn is_client_script(draft: &Draft) -> bool {
-    let Some(script) = draft.words().skip_while(|word| !["-c", "-ec"].contains(&word.as_str())).nth(1) else {
+    // PostgreSQL has an option `-c` too.
+    let mut words = draft.words().skip_while(|word| !word.ends_with("sh") || word.ends_with(".sh")).skip(1);
+    let Some(script) = words.find(|word| ["-c", "-ec"].contains(&word.as_str())).and_then(|_| words.next())
+    else {
         return false;
     };
     let script = script.replace(">&", ">");

@@ -13,10 +13,8 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     let mut merged = Vec::new();
     for at in one_offs.iter().copied() {
         let job = &drafts[at];
-        let is_awaited = order::is_awaited(drafts, job);
-        if !is_awaited {
-            let what = "by its name, it is a one-off that runs when it changes, or a secret or a dependency's volume does; \
-                        with `service_completed_successfully`, it runs at each deploy";
+        if !order::is_awaited(drafts, job) {
+            let what = "by its name, it is a one-off that runs before each deploy: unlike under Compose, its failure fails that";
             notes.assumed(job.service.line, &job.key, what);
         }
         if order::needs(drafts, job).any(|needed| one_offs.contains(&needed)) {
@@ -34,23 +32,34 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
         let mut others: Vec<usize> = (0..drafts.len()).filter(|other| !one_offs.contains(other)).collect();
         others.retain(|other| order::needs(drafts, job).all(|needed| needed != *other));
         others.sort_by_key(|other| !order::needs(drafts, &drafts[*other]).any(|needed| needed == at));
-        match others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?))) {
+        let owner = others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?)));
+        let variables = job.service.compose_inputs.clone();
+        add_awaits(drafts, at, owner.as_ref().map_or(at, |(owner, _)| *owner));
+        match owner {
             Some((owner, command)) => {
-                let variables = job.service.compose_inputs.clone();
                 let owner = &mut drafts[owner];
                 owner.service.compose_inputs.extend(variables);
-                owner.service.has_awaited_command = is_awaited;
                 (owner.service.release_command, owner.release_needs) = (command, names);
                 owner.dependencies.extend(dependencies);
                 merged.push(at);
             }
             None => {
-                (drafts[at].release_needs, drafts[at].service.has_awaited_command) = (names, is_awaited);
+                drafts[at].release_needs = names;
                 keep_apart(&mut drafts[at], notes);
             }
         }
     }
     merged.into_iter().rev().for_each(|at| drop(drafts.remove(at)));
+}
+
+/// Notes at the services that await a job which other service has its release command.
+fn add_awaits(drafts: &mut [Draft], job: usize, owner: usize) {
+    let (job, owner) = (drafts[job].name_in_source().to_owned(), drafts[owner].service.name.clone());
+    for draft in drafts.iter_mut().filter(|draft| draft.service.name != owner) {
+        if draft.dependencies.iter().any(|needed| needed.waits_for_end && needed.name == job) {
+            draft.service.awaits.push(owner.clone());
+        }
+    }
 }
 
 /// The release command by which `owner` does exactly what `job` does, if there is one.

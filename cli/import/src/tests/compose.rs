@@ -246,6 +246,31 @@ fn an_unknown_script_that_depends_on_its_image_s_server_is_a_client() {
 }
 
 #[test]
+fn the_options_of_a_server_are_no_script() {
+    for command in [
+        "postgres -c max_connections=200",
+        "-c fsync=on -c a=b",
+        "/entry.sh postgres -c a=b",
+        "sh -c 'exec postgres -c a=b'",
+    ] {
+        let (manifest, _) =
+            deployed(&format!("services: {{ db: {{ image: 'postgres:17', command: \"{command}\" }} }}"), &[]);
+        assert_eq!(
+            (port(&manifest, "db").0, service(&manifest, "db").volumes.len()),
+            (Some(5432), 1),
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn a_service_knows_who_runs_the_migration_that_it_awaits() {
+    let waiter = "{ image: a, command: serve, depends_on: { migrate: { condition: service_completed_successfully } } }";
+    let text = format!("services:\n  web: {waiter}\n  api: {waiter}\n  migrate: {{ image: a, command: up }}");
+    assert_eq!(deployed(&text, &[]).1.awaited_commands, [("api".to_owned(), "web".to_owned())].into());
+}
+
+#[test]
 fn a_sole_database_starts_first_and_its_scripts_are_clients() {
     let text = "services:\n  db: { image: 'postgres:17' }\n  migration-worker: { image: a }\n  \
                 dump: { image: 'postgres:17', command: [bash, /job.sh], volumes: ['./job.sh:/job.sh:ro'] }";

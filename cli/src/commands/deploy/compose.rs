@@ -30,10 +30,13 @@ pub(super) struct Preparation {
     stored: BTreeMap<String, u64>,
     /// Services that others depend on, and that are new or get a new volume.
     start_first: Vec<ServiceName>,
-    /// The services with a release command, and whether others await its success.
-    commands: BTreeMap<String, bool>,
-    /// Whether a service that starts first has an empty volume.
-    has_new_data: bool,
+    /// The services with a release command. Each deploy runs them, as each `docker compose up` does: their secrets or
+    /// their database may be new, also from an earlier command.
+    commands: Vec<String>,
+    /// See [`Import::awaited_commands`].
+    awaited_commands: BTreeMap<String, String>,
+    /// The services of `start_first` that have been deployed.
+    started: Vec<String>,
     /// Whether a stored secret has got another value.
     has_changed_secrets: bool,
 }
@@ -97,15 +100,13 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
         .filter(|(name, spec)| existing.lacks(name.as_str(), spec))
         .map(|(name, _)| name.clone())
         .collect();
-    let has_new_data = start_first.iter().any(|name| !manifest.services[name].volumes.is_empty());
     let with_command = manifest.services.iter().filter(|(_, spec)| !spec.release_command.is_empty());
-    let commands = with_command
-        .map(|(name, _)| (name.to_string(), import.awaited_commands.contains(name.as_str())))
-        .collect();
+    let commands = with_command.map(|(name, _)| name.to_string()).collect();
+    let awaited_commands = import.awaited_commands;
     let (secrets, stored) = (import.secrets, existing.secret_versions);
     Ok((
         manifest,
-        Preparation { secrets, stored, start_first, commands, has_new_data, has_changed_secrets: false },
+        Preparation { secrets, stored, start_first, commands, awaited_commands, ..Preparation::default() },
     ))
 }
 
@@ -204,19 +205,24 @@ impl Preparation {
         } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
             self.secrets.values.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
             self.start_first.clear();
-            self.commands.retain(|name, _| service.is_some_and(|service| service.as_str() == name));
+            self.commands.retain(|name| service.is_some_and(|service| service.as_str() == name));
         }
     }
 
+    /// Refuses to deploy one service without a migration that it awaits.
+    pub(super) fn check_service(&self, service: Option<&ServiceName>) -> Outcome {
+        let Some((name, owner)) = service.and_then(|name| self.awaited_commands.get_key_value(name.as_str()))
+        else {
+            return Ok(());
+        };
+        let what = format!("`{name}` awaits a one-off service that runs only when `{owner}` is deployed");
+        Err(Failure::usage(what).fix("deploy the whole file: services without changes keep running"))
+    }
+
     /// The query parameters of the deploy that follows [`Self::run`].
-    ///
-    /// Each `docker compose up` runs all one-off services, but ignores the failure of one that nobody awaits. Such a
-    /// failure would stop a deploy, so those run again only with new secrets or on new data.
     pub(super) fn parameters(&self) -> impl Iterator<Item = String> + use<> {
-        let is_due = |is_awaited: bool| is_awaited || self.has_changed_secrets || self.has_new_data;
-        let due = self.commands.iter().filter(|(_, is_awaited)| is_due(**is_awaited));
-        let due = Vec::from_iter(due.map(|(name, _)| name.as_str()));
-        let commands = (!due.is_empty()).then(|| format!("run_release_commands={}", due.join(",")));
+        let commands =
+            (!self.commands.is_empty()).then(|| format!("run_release_commands={}", self.commands.join(",")));
         commands.into_iter().chain((!self.secrets.values.is_empty()).then(|| "apply_secrets=true".to_owned()))
     }
 
@@ -289,12 +295,25 @@ impl Preparation {
             let answer = watch::send(api, app, &format!("?{}&leave_data=true", of_service(service))).await;
             let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
             watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?)?, name).await?;
+            self.started.push(service.to_string());
         }
         Ok(())
     }
 
     /// Says what a failed deploy does not take back.
     pub(super) fn note_failure(&self, failure: &Failure) {
+        if !self.started.is_empty() {
+            let names = self.started.join(", ");
+            out::note(&format!(
+                "warning: the services that started first are not rolled back, and keep their new volumes: {names}"
+            ));
+        }
+        if !self.commands.is_empty() && failure.what.contains("release command") {
+            out::note(
+                "note: one-off services run before running services get their changes; if one needs a new password or \
+                 setting of its database, deploy that first with `--service`",
+            );
+        }
         if self.has_changed_secrets && failure.exit != Exit::Interrupted {
             out::note(
                 "warning: the changed secrets keep their new values, and `atoll status` names the services that run with \
