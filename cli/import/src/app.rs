@@ -162,6 +162,8 @@ pub(crate) struct Service {
     pub(crate) run_line: usize,
     /// Runs once before instances of a new revision start. In the manifest's syntax; empty if nothing does.
     pub(crate) release_command: Vec<String>,
+    /// The services that a deploy updates before this one's release command, by their names in the manifest.
+    pub(crate) release_after: Vec<String>,
     /// Whether the source itself says what to use instead of an image's ENTRYPOINT.
     pub(crate) has_entrypoint: bool,
     /// Whether, in a container, the command is the arguments of the image's ENTRYPOINT.

@@ -57,8 +57,6 @@ struct Draft {
     gets_http: bool,
     /// Whether it has a database's image only for its tools.
     is_client: bool,
-    /// The services that its release command needs, by their names in the file.
-    release_needs: Vec<String>,
     /// Whether the file turns off its image's health check.
     disables_check: bool,
     /// `None` if the file names no policy.
@@ -142,7 +140,6 @@ fn read_project(
     let start_first = order::start_first(&drafts, notes);
     restart::settle(&mut drafts, notes);
     release::convert(&mut drafts, notes);
-    order::add_calls(&mut drafts, notes);
     let secrets = secrets::finish(&mut drafts, project, &name, notes);
     Ok(App {
         name: Some(LocatedText { text: name.to_string(), line: 1 }),

@@ -107,6 +107,9 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if !service.release_command.is_empty() {
         let _ = writeln!(text, "release_command = {}", list(&service.release_command));
     }
+    if !service.release_after.is_empty() {
+        let _ = writeln!(text, "release_after = {}", list(&service.release_after));
+    }
     let port = service.port.as_ref().filter(|_| service.container.is_some());
     match (service.listens, port) {
         (false, _) if service.schedule.is_some() => {}

@@ -304,9 +304,9 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
         }
         ("bundle", _) => Some(manifest.files_error(&ServiceName::new(service).ok()?, message)),
         ("run", _) => Some(manifest.run_error(&ServiceName::new(service).ok()?, message)),
-        ("image", _) => {
+        ("image" | "release_after", _) => {
             let error = manifest.run_error(&ServiceName::new(service).ok()?, message);
-            Some(ManifestError { key: format!("service.{service}.image"), ..error })
+            Some(ManifestError { key: format!("service.{service}.{what}"), ..error })
         }
         _ => None,
     }

@@ -54,7 +54,7 @@ pub(super) async fn wait_to_the_end(
     }
     for service in &accepted.starts_first {
         out::note(&format!(
-            "{shown}/{}  starts first, because a release command calls it",
+            "{shown}/{}  starts first, because a release command needs it",
             out::cell(service)
         ));
     }

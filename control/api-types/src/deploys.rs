@@ -29,7 +29,7 @@ pub struct AcceptedDeploy {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
     pub waits_for: BTreeMap<String, String>,
-    /// The services that start before the release commands, because these call them.
+    /// The services that start before the release commands, because these need them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub starts_first: Vec<String>,

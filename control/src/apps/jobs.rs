@@ -122,7 +122,7 @@ pub(crate) fn start(
     Ok(job)
 }
 
-/// Lets a release command start: the services that it calls serve.
+/// Lets a release command start, or the instances of a service without one: the services that it needs serve.
 pub(crate) fn start_held(
     change: &mut Change<'_>,
     org: &OrgName,

@@ -36,7 +36,7 @@ pub(crate) struct StartedDeploy {
     pub domains: Vec<String>,
     /// The release commands that must succeed first: services and their jobs.
     pub waits_for: BTreeMap<ServiceName, InstanceId>,
-    /// The services that start before the release commands, because these call them.
+    /// The services that start before the release commands, because these need them.
     pub starts_first: BTreeSet<ServiceName>,
     /// What a rollback changes.
     pub changes: Vec<PlannedChange>,

@@ -6,30 +6,59 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Services = BTreeSet<ServiceName>;
 
-/// For each release command, the services that must serve before it starts. `commands` are the services whose command
-/// runs; `unreachable` are those that it could not call as they are now, because they are new or allow other callers.
-///
-/// An HTTP service that calls what the command calls, or the command's own service, is left out: it is likely to need
-/// what the command does, such as the tables of a shared database.
+/// For each release command, the services that must serve before it starts; and the same for those of them that have a
+/// `release_after`. `commands` are the services whose command runs; `unreachable` are those that it could not call as
+/// they are now, because they are new or allow other callers.
 pub(super) fn needs(
     org: &OrgName,
     app: &CompiledApp,
     commands: &Services,
     unreachable: &Services,
 ) -> BTreeMap<ServiceName, Services> {
-    let of_command = |owner: &ServiceName| {
-        let direct = calls(org, app, owner);
-        let goes_first = |name: &ServiceName| {
-            let further = reached(org, app, name);
-            let is_http = app.services.get(name).is_some_and(|spec| spec.protocol.is_http());
-            let shares = further.contains(owner) || !further.is_disjoint(&direct);
-            // Two commands must not wait for each other.
-            let is_circle = further.contains(owner) && commands.contains(name);
-            name != owner && unreachable.contains(name) && !(is_http && shares) && !is_circle
-        };
-        (owner.clone(), reached(org, app, owner).into_iter().filter(goes_first).collect::<Services>())
+    let (mut needs, mut open) = (BTreeMap::new(), Vec::from_iter(commands.iter().cloned()));
+    while let Some(next) = open.pop() {
+        if needs.contains_key(&next) {
+            continue;
+        }
+        let mut needed = reached(&next, |name| listed(app, name));
+        if commands.contains(&next) {
+            needed.extend(called_first(org, app, &next, commands).intersection(unreachable).cloned());
+        }
+        open.extend(needed.iter().cloned());
+        needs.insert(next, needed);
+    }
+    needs.retain(|_, needed| !needed.is_empty());
+    needs
+}
+
+/// A service whose `release_after` leads back to it.
+pub(super) fn in_cycle(app: &CompiledApp) -> Option<&ServiceName> {
+    app.services.keys().find(|start| reached(start, |name| listed(app, name)).contains(*start))
+}
+
+/// The services that a command calls, directly or not, and that can start before it.
+///
+/// An HTTP service that calls what the command calls, or the command's own service, is left out: it is likely to need
+/// what the command does, such as the tables of a shared database.
+fn called_first(org: &OrgName, app: &CompiledApp, owner: &ServiceName, commands: &Services) -> Services {
+    let called = |name: &ServiceName| calls(org, app, name);
+    let direct = called(owner);
+    let goes_first = |name: &ServiceName| {
+        let further = reached(name, called);
+        let is_http = app.services.get(name).is_some_and(|spec| spec.protocol.is_http());
+        let shares = further.contains(owner) || !further.is_disjoint(&direct);
+        // Two services must not wait for each other.
+        let may_wait = commands.contains(name) || !listed(app, name).is_empty();
+        let is_cycle = may_wait && reached(name, |next| &called(next) | &listed(app, next)).contains(owner);
+        name != owner && !(is_http && shares) && !is_cycle
     };
-    commands.iter().map(of_command).filter(|(_, needed)| !needed.is_empty()).collect()
+    reached(owner, called).into_iter().filter(goes_first).collect()
+}
+
+/// The services of the app that one has in `release_after`.
+fn listed(app: &CompiledApp, service: &ServiceName) -> Services {
+    let names = app.services.get(service).into_iter().flat_map(|spec| &spec.release_after);
+    names.filter(|name| app.services.contains_key(*name)).cloned().collect()
 }
 
 /// The services of the app that one calls.
@@ -42,11 +71,11 @@ fn calls(org: &OrgName, app: &CompiledApp, caller: &ServiceName) -> Services {
         .collect()
 }
 
-/// The same, with those that they call in turn.
-fn reached(org: &OrgName, app: &CompiledApp, caller: &ServiceName) -> Services {
-    let (mut found, mut open) = (Services::new(), vec![caller.clone()]);
+/// The services to which one or more steps lead.
+fn reached(start: &ServiceName, step: impl Fn(&ServiceName) -> Services) -> Services {
+    let (mut found, mut open) = (Services::new(), vec![start.clone()]);
     while let Some(next) = open.pop() {
-        open.extend(calls(org, app, &next).into_iter().filter(|name| found.insert(name.clone())));
+        open.extend(step(&next).into_iter().filter(|name| found.insert(name.clone())));
     }
     found
 }
@@ -57,23 +86,31 @@ mod tests {
     use super::*;
     use atoll_model::{Protocol, ServiceSpec};
 
-    /// `graph` has `caller>called,called` for each service. Those whose name begins with `db` speak TCP.
-    fn needed(graph: &str, commands: &str, unreachable: &str) -> String {
-        let names = |text: &str| text.split(',').filter_map(|name| name.parse().ok()).collect::<Services>();
+    fn names(text: &str) -> Services {
+        text.split(',').filter_map(|name| name.parse().ok()).collect()
+    }
+
+    /// `graph` has `caller>called,called/after,after` for each service. Those whose name begins with `db` speak TCP.
+    fn app(graph: &str) -> CompiledApp {
         let service = |text: &str| {
+            let (text, after) = text.split_once('/').unwrap_or((text, ""));
+            let release_after = Vec::from_iter(names(after));
             let (name, called) = text.split_once('>').unwrap_or((text, ""));
             let calls = names(called).iter().map(|name| name.as_str().parse().unwrap()).collect();
             let protocol = if name.starts_with("db") { Protocol::Tcp } else { Protocol::Http };
-            (name.parse().unwrap(), ServiceSpec { calls, protocol, ..ServiceSpec::default() })
+            (name.parse().unwrap(), ServiceSpec { calls, protocol, release_after, ..ServiceSpec::default() })
         };
         let services = graph.split(' ').map(service).collect();
-        let app = CompiledApp {
+        CompiledApp {
             app: "shop".parse().unwrap(),
             services,
             hosts: Vec::new(),
             generated_secrets: BTreeMap::new(),
-        };
-        let needs = needs(&OrgName::default_org(), &app, &names(commands), &names(unreachable));
+        }
+    }
+
+    fn needed(graph: &str, commands: &str, unreachable: &str) -> String {
+        let needs = needs(&OrgName::default_org(), &app(graph), &names(commands), &names(unreachable));
         let pairs =
             needs.iter().flat_map(|(owner, needed)| needed.iter().map(move |name| format!("{owner}>{name}")));
         pairs.collect::<Vec<_>>().join(" ")
@@ -87,5 +124,39 @@ mod tests {
         assert_eq!(needed("web>api,db api>db db", "web", "api,db"), "web>db", "`api` needs the tables");
         assert_eq!(needed("web>api api>db db", "web,api", "api,db"), "api>db web>api web>db");
         assert_eq!(needed("db1>db2 db2>db1", "db1,db2", "db1,db2"), "", "neither can wait for the other");
+    }
+
+    #[test]
+    fn listed_services_go_first_also_if_they_serve_already() {
+        assert_eq!(needed("web/db db", "web", ""), "web>db");
+        assert_eq!(needed("web/db db", "", ""), "", "no command runs");
+        assert_eq!(needed("web/gone", "web", ""), "");
+        assert_eq!(
+            needed("seed/web web/migrate migrate/db db", "seed,migrate", ""),
+            "migrate>db seed>db seed>migrate seed>web web>db web>migrate"
+        );
+        assert_eq!(in_cycle(&app("a b/c c/b")).map(ServiceName::as_str), Some("b"));
+    }
+
+    #[test]
+    fn no_three_services_wait_for_each_other() {
+        const NAMES: [&str; 3] = ["db1", "db2", "db3"];
+        let subset =
+            |bits: u32| Vec::from_iter((0..3).filter(|at| bits >> at & 1 == 1).map(|at| NAMES[at])).join(",");
+        // Two bits choose among the other services.
+        let others = |at: usize, bits: u32| subset(((bits & 3) << (at + 1)) % 7);
+        for edges in 0..1 << 12 {
+            let service = |at: usize| {
+                let bits = edges >> (4 * at);
+                format!("{}>{}/{}", NAMES[at], others(at, bits), others(at, bits >> 2))
+            };
+            let app = app(&[0, 1, 2].map(service).join(" "));
+            for commands in (1..8).filter(|_| in_cycle(&app).is_none()) {
+                let needs =
+                    needs(&OrgName::default_org(), &app, &names(&subset(commands)), &names(&subset(7)));
+                let awaited = |name: &ServiceName| needs.get(name).cloned().unwrap_or_default();
+                assert!(needs.keys().all(|name| !reached(name, awaited).contains(name)), "{needs:?}");
+            }
+        }
     }
 }

@@ -52,6 +52,10 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
             faults.add(format!("services.{name}"), message);
         }
     }
+    if let Some(name) = super::start_order::in_cycle(app) {
+        let message = format!("`{name}` would wait for itself: take one entry of that cycle out");
+        faults.add(format!("services.{name}.release_after"), message);
+    }
     images::check_calls(app, &mut faults);
     shared_volumes::check(app, &mut faults);
     hosts::check(&app.hosts, &mut faults);

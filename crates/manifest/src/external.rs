@@ -39,6 +39,7 @@ const OF_PROGRAMS: &[&str] = &[
     "schedule",
     "time_zone",
     "release_command",
+    "release_after",
     "scrub_command",
     "release",
     "resources",

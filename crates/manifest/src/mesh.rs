@@ -46,6 +46,23 @@ pub(super) fn read_calls(
     calls
 }
 
+/// Parses a list of the app's services.
+pub(super) fn read_siblings(
+    table: &Section<'_, '_>,
+    key: &str,
+    siblings: &[&str],
+    problems: &mut Problems<'_>,
+) -> Vec<ServiceName> {
+    let mut names = Vec::new();
+    for (name, at) in table.list::<ServiceName>(key, atoll_model::app::SERVICES_MAX, problems) {
+        if !siblings.contains(&name.as_str()) {
+            problems.add(at, &table.path_of(key), no_service(name.as_str(), siblings));
+        }
+        names.push(name);
+    }
+    names
+}
+
 /// Parses every `[[allow]]` and adds it to the service that it opens.
 pub(super) fn read_allow(
     root: &Section<'_, '_>,

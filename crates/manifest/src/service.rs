@@ -110,6 +110,7 @@ pub(super) fn read(
         Some(_) => read_run(table, "release_command", &variables(false), problems),
         None => Some(Vec::new()),
     };
+    let release_after = mesh::read_siblings(table, "release_after", siblings, problems);
     let scrub_command = table
         .get("scrub_command")
         .and_then(|_| read_run(table, "scrub_command", &variables(false), problems));
@@ -193,6 +194,7 @@ pub(super) fn read(
         release,
         schedule,
         release_command: release_command?,
+        release_after,
         scrub_command: scrub_command.unwrap_or_default(),
         image: image::read(table, problems),
         container,

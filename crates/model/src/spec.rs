@@ -279,6 +279,9 @@ pub struct ServiceSpec {
     /// deploy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_command: Vec<String>,
+    /// The services of the app that a deploy updates before it runs this one's release command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub release_after: Vec<crate::ServiceName>,
     /// A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scrub_command: Vec<String>,

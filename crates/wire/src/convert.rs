@@ -29,8 +29,8 @@ use crate::record;
 use atoll_model::external::EgressRule;
 use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, ServiceSpec};
 
-/// The fields of a service that only the deploying client reads.
-const CLIENT_FIELDS: &[&str] = &["compose_inputs"];
+/// The fields of a service that concern only its deploy, and no host.
+const DEPLOY_FIELDS: &[&str] = &["compose_inputs", "release_after"];
 
 /// A specification from the wire that this version does not understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -97,7 +97,7 @@ impl From<&ServiceSpec> for record::Spec {
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
             xds: spec.xds,
-            extensions: Extensions::of(spec, &[ServiceSpec::FIELDS_OF_3A0BC0AE, CLIENT_FIELDS].concat())
+            extensions: Extensions::of(spec, &[ServiceSpec::FIELDS_OF_3A0BC0AE, DEPLOY_FIELDS].concat())
                 .into_text(),
             app_protocol: spec.app_protocol.map(|protocol| protocol.as_str().to_owned()).unwrap_or_default(),
             bundle: spec

@@ -16,7 +16,7 @@ export type Accepted = {
   restores?: BackupView[];
   /** The revision that each service will run. */
   revisions: Record<string, string>;
-  /** The services that start before the release commands, because these call them. */
+  /** The services that start before the release commands, because these need them. */
   starts_first?: string[];
   /** Services that stay as they are: same revision, same instances. */
   unchanged: string[];
@@ -2930,6 +2930,8 @@ export type ServiceSpec = {
   regions: Record<string, Scale>;
   /** How a new revision takes over. */
   release?: ReleaseSpec;
+  /** The services of the app that a deploy updates before it runs this one's release command. */
+  release_after?: ServiceName[];
   /** A command that runs once before instances of a new revision start, such as a migration. If it fails, so does the deploy. */
   release_command?: string[];
   /** What an instance may use of its host. */

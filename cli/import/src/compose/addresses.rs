@@ -58,8 +58,8 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
     }
 }
 
-/// Whether a service needs a port so that others can wait for it: a release command waits only for what it calls, and an
-/// image's health check applies to another command only if that has a port.
+/// Whether a service needs a port so that others can wait for it: a release command needs more than a running program,
+/// and an image's health check applies to another command only if that has a port.
 fn is_awaited(drafts: &[Draft], at: usize) -> bool {
     let draft = &drafts[at];
     let needs_image_check = draft.service.checks.is_empty() && draft.words().next().is_some();

@@ -6,6 +6,16 @@ use crate::app::{Setting, Volume};
 use crate::folder::{is_within, join};
 use crate::notes::Notes;
 
+/// The options by which PostgreSQL, MySQL and MongoDB are given another data folder.
+const FOLDER_OPTIONS: [&str; 3] = ["-D", "--datadir", "--dbpath"];
+
+/// The data folder that a database's command names.
+fn named_in_command(draft: &Draft) -> Option<String> {
+    let words: Vec<&str> = draft.words().flat_map(|word| word.split([' ', '='])).collect();
+    let is_folder = |pair: &&[&str]| FOLDER_OPTIONS.contains(&pair[0]) && pair[1].starts_with('/');
+    words.windows(2).rfind(is_folder).map(|pair| join("/", pair[1]))
+}
+
 /// Gives a database a volume for its data if it has none there.
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     let image = draft.base_image().filter(|_| ports::of_store(draft).is_some());
@@ -16,6 +26,7 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
         own.and_then(
             |variable| if let Setting::Text(path) = &variable.value { Some(join("/", path)) } else { None },
         );
+    let own = named_in_command(draft).or(own);
     let mounts = || service.volumes.iter().map(|volume| &volume.path).chain(&draft.tmpfs);
     let (path, is_mounted) =
         match own.as_deref().filter(|own| !is_within(own, folder.path) || !folder.is_certain) {

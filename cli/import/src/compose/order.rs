@@ -1,9 +1,9 @@
 //! `depends_on` and `links`: which services start before others.
 
 use super::{Draft, images, ports};
-use crate::app::Protocol;
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
+use std::collections::BTreeSet;
 
 /// Words in the names of services that run once, also if none waits for their end.
 const NAMES: [&str; 8] =
@@ -66,6 +66,15 @@ pub(super) fn needs<'d>(drafts: &'d [Draft], draft: &'d Draft) -> impl Iterator<
     draft.dependencies.iter().filter_map(position)
 }
 
+/// The positions of the services that some of `dependents` depend on, directly or not.
+pub(super) fn needed_by(drafts: &[Draft], dependents: &[usize]) -> BTreeSet<usize> {
+    let (mut found, mut open) = (BTreeSet::new(), dependents.to_vec());
+    while let Some(next) = open.pop() {
+        open.extend(needs(drafts, &drafts[next]).filter(|needed| found.insert(*needed)));
+    }
+    found
+}
+
 /// Whether a service runs once, to its end.
 pub(super) fn is_one_off(drafts: &[Draft], at: usize) -> bool {
     let draft = &drafts[at];
@@ -124,39 +133,4 @@ fn is_sole_database(drafts: &[Draft], at: usize) -> bool {
         && port.is_some()
         && drafts[at].base_image().is_some_and(|image| images::data_folder(&image).is_some())
         && drafts.iter().filter(|other| ports::of_store(other) == port).count() == 1
-}
-
-/// Lists what a release command needs under `calls`, so that it waits for that. Names resolve without it, and a call
-/// sets `$NAME_URL`, which the image may have set too.
-pub(super) fn add_calls(drafts: &mut [Draft], notes: &mut Notes) {
-    for at in 0..drafts.len() {
-        let (draft, mut calls) = (&drafts[at], Vec::new());
-        let (line, key) = (draft.service.line, draft.key_of("depends_on"));
-        for callee in needs(drafts, draft).filter(|needed| *needed != at).map(|needed| &drafts[needed]) {
-            let name = &callee.service.name;
-            let is_awaited = draft.release_needs.iter().any(|needed| needed == callee.name_in_source());
-            let is_callable = callee.service.listens && callee.service.protocol != Protocol::Udp;
-            if !is_callable || !is_awaited || calls.contains(name) {
-                continue;
-            }
-            let variable = format!("{}_URL", name.to_uppercase().replace('-', "_"));
-            if draft.service.env.iter().all(|own| own.name != variable) {
-                calls.push(name.clone());
-                notes.assumed(
-                    line,
-                    &key,
-                    format!(
-                        "its release command waits for `{name}`, so it gets `{variable}`, also if its image sets that"
-                    ),
-                );
-            } else if !notes.is_deploy() {
-                let what = format!(
-                    "`{variable}` is set, so `calls` can't list `{name}`: before the first deploy, run `atoll deploy \
-                     --service {name}`, which the release command needs"
-                );
-                notes.todo(line, &key, what);
-            }
-        }
-        drafts[at].service.calls = calls;
-    }
 }

@@ -4,12 +4,18 @@ use super::commands::of_dockerfile;
 use super::{Draft, order};
 use crate::app::{Protocol, Service};
 use crate::notes::Notes;
+use std::collections::BTreeSet;
 
 /// A release command belongs to a service, and only a cron job has no instances. This is the rarest schedule.
 const RARELY: &str = "0 0 29 2 *";
 
 pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     let one_offs: Vec<usize> = (0..drafts.len()).filter(|at| order::is_one_off(drafts, *at)).collect();
+    let prerequisites = order::needed_by(drafts, &one_offs);
+    for at in one_offs.iter().chain(&prerequisites).copied() {
+        let needed = order::needs(drafts, &drafts[at]).map(|needed| drafts[needed].service.name.clone());
+        drafts[at].service.release_after = Vec::from_iter(BTreeSet::from_iter(needed));
+    }
     let mut merged = Vec::new();
     for at in one_offs.iter().copied() {
         let job = &drafts[at];
@@ -17,36 +23,28 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
             let what = "by its name, it is a one-off that runs before each deploy: unlike under Compose, its failure fails that";
             notes.assumed(job.service.line, &job.key, what);
         }
-        if order::needs(drafts, job).any(|needed| one_offs.contains(&needed)) {
-            let what = "release commands run at the same time, so this one can't wait for another: join both in one command";
-            notes.todo(job.service.line, &job.key_of("depends_on"), what);
-        }
         if let Some(volume) = job.service.volumes.first() {
             let what = "it becomes a release command, which sees no volumes: let the service that needs the files write them";
             notes.todo(volume.line, &volume.key, what);
         }
-        let (dependencies, names) =
-            (job.dependencies.clone(), job.dependencies.iter().map(|needed| needed.name.clone()));
-        let names: Vec<String> = names.collect();
-        // Preferably a service that waits for it, and none that it needs itself.
-        let mut others: Vec<usize> = (0..drafts.len()).filter(|other| !one_offs.contains(other)).collect();
-        others.retain(|other| order::needs(drafts, job).all(|needed| needed != *other));
+        // A job that another one follows stays a service, so that `release_after` can name it. Otherwise its owner is
+        // preferably a service that waits for it, and none that has to start before a job.
+        let can_own = |other: &usize| {
+            !prerequisites.contains(&at) && !one_offs.contains(other) && !prerequisites.contains(other)
+        };
+        let mut others: Vec<usize> = (0..drafts.len()).filter(can_own).collect();
         others.sort_by_key(|other| !order::needs(drafts, &drafts[*other]).any(|needed| needed == at));
         let owner = others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?)));
-        let variables = job.service.compose_inputs.clone();
+        let (variables, after) = (job.service.compose_inputs.clone(), job.service.release_after.clone());
         add_awaits(drafts, at, owner.as_ref().map_or(at, |(owner, _)| *owner));
         match owner {
             Some((owner, command)) => {
                 let owner = &mut drafts[owner];
                 owner.service.compose_inputs.extend(variables);
-                (owner.service.release_command, owner.release_needs) = (command, names);
-                owner.dependencies.extend(dependencies);
+                (owner.service.release_command, owner.service.release_after) = (command, after);
                 merged.push(at);
             }
-            None => {
-                drafts[at].release_needs = names;
-                keep_apart(&mut drafts[at], notes);
-            }
+            None => keep_apart(&mut drafts[at], notes),
         }
     }
     merged.into_iter().rev().for_each(|at| drop(drafts.remove(at)));
@@ -103,7 +101,7 @@ fn whole_command(job: &Draft) -> Option<Vec<String>> {
     (!words.is_empty()).then_some(words)
 }
 
-/// Keeps a job that has an image or variables of its own as a service without instances.
+/// Keeps a job that no other service can run as a service without instances.
 fn keep_apart(job: &mut Draft, notes: &mut Notes) {
     let whole = whole_command(job);
     let service = &mut job.service;
@@ -123,7 +121,6 @@ fn keep_apart(job: &mut Draft, notes: &mut Notes) {
     service.checks.clear();
     service.volumes.clear();
     service.further_ports.clear();
-    let what = "no other service has its image and variables, so it is a cron job with a release command: it runs \
-                before deploys, and also on 29 February";
+    let what = "it is a cron job with a release command, so it runs in each deploy, and also on 29 February";
     notes.lost(service.line, &job.key, what);
 }

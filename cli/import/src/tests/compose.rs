@@ -69,7 +69,7 @@ fn an_app_with_databases_is_deployed_as_it_is() {
     assert_eq!(args(&manifest, "web"), ["gunicorn", "shop:app", "-b", ":8000"]);
     assert!(web.public && web.stop_timeout_ms == Some(60_000) && web.env["MODE"] == "prod");
     assert_eq!(web.release_command, ["./migrate"]);
-    assert_eq!(web.calls.iter().map(ToString::to_string).collect::<Vec<_>>(), ["shop-db"]);
+    assert_eq!(web.release_after.iter().map(ToString::to_string).collect::<Vec<_>>(), ["shop-db"]);
     assert_eq!(
         web.volumes.iter().map(|volume| volume.path_in_container()).collect::<Vec<_>>(),
         ["/app/uploads"]
@@ -461,11 +461,44 @@ fn a_migration_with_an_image_of_its_own_is_a_release_command() {
 ";
     let (manifest, import) = deployed(text, &[]);
     let schema = service(&manifest, "schema");
-    assert!(schema.schedule.is_some() && schema.calls.len() == 1 && to_do(&import).is_empty());
+    assert!(schema.schedule.is_some() && schema.release_after.len() == 1 && to_do(&import).is_empty());
     assert_eq!(
         (&schema.release_command, &args(&manifest, "schema")),
         (&vec!["migrate".to_owned()], &schema.release_command)
     );
+}
+
+#[test]
+fn one_off_services_keep_their_order() {
+    let text = "services:
+  web: { image: a, command: serve, depends_on: { migrate: { condition: service_completed_successfully } } }
+  worker: { image: a, command: work }
+  migrate: { image: a, command: migrate, depends_on: [the_db] }
+  seed: { image: a, command: seed, depends_on: [web] }
+  the_db: { image: mysql }
+";
+    let (manifest, import) = deployed(text, &[]);
+    let order = manifest.services.iter().map(|(name, spec)| {
+        let after = Vec::from_iter(spec.release_after.iter().map(ToString::to_string));
+        format!("{name}:{}:{}", spec.release_command.concat(), after.concat())
+    });
+    assert_eq!(
+        Vec::from_iter(order),
+        ["migrate:migrate:the-db", "the-db::", "web::migrate", "worker:seed:web"]
+    );
+    assert!(to_do(&import).is_empty());
+}
+
+#[test]
+fn a_database_s_volume_follows_its_command() {
+    for (image, command) in
+        [("mariadb", "mariadbd --datadir=/d"), ("mongo", "--dbpath /d"), ("postgres:17", "-D /d/")]
+    {
+        let (manifest, _) =
+            deployed(&format!("services: {{ db: {{ image: '{image}', command: '{command}' }} }}"), &[]);
+        let paths = service(&manifest, "db").volumes.iter().map(|volume| volume.path.as_deref());
+        assert_eq!(Vec::from_iter(paths), [Some("/d")], "{image}");
+    }
 }
 
 #[test]

@@ -308,12 +308,6 @@ impl Preparation {
                 "warning: the services that started first are not rolled back, and keep their new volumes: {names}"
             ));
         }
-        if !self.commands.is_empty() && failure.what.contains("release command") {
-            out::note(
-                "note: one-off services run before running services get their changes; if one needs a new password or \
-                 setting of its database, deploy that first with `--service`",
-            );
-        }
         if self.has_changed_secrets && failure.exit != Exit::Interrupted {
             out::note(
                 "warning: the changed secrets keep their new values, and `atoll status` names the services that run with \

@@ -288,6 +288,13 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             [jobs](../guides/apps/jobs.md#release-commands)",
         adjusts: fields!(release_command),
     }
+    "release_after" {
+        example: r#"release_after = ["web"]"#,
+        default: "none",
+        text: "The services that a deploy updates before it runs this one's release command. See \
+            [jobs](../guides/apps/jobs.md#order-release-commands)",
+        adjusts: fields!(release_after),
+    }
     "scrub_command" {
         example: r#"scrub_command = ["./anonymize"]"#,
         default: "none",

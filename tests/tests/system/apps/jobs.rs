@@ -100,6 +100,42 @@ fn a_job_s_output_outlasts_a_restart_of_control_and_includes_its_stop() {
     assert_eq!(report(&platform, &jobs(&platform)[0])["output"][0]["line"], "cleaned");
 }
 
+#[test]
+fn release_commands_run_in_their_order() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    // The slow steps come first, so that each of the others would overtake them.
+    let manifest = |version: u32, seed_status: u32| {
+        let step = |name: &str, pause_s: u32| format!("sleep {pause_s}; echo {name}{version} >> log");
+        let serve = format!("{}; exec python3 -m http.server --bind 127.0.0.1 $$PORT", step("web", 1));
+        let job = |name: &str, command: String| {
+            format!(
+                "[service.{name}]\nrun = [\"true\"]\nschedule = \"0 0 29 2 *\"\nrelease_command = [\"sh\", \"-c\", \"{command}\"]\nenv.VERSION = \"{version}\"\n"
+            )
+        };
+        program_manifest("ordered", "cdg", &["sh", "-c", &serve])
+            + "release_after = [\"migrate\"]\n"
+            + &job("seed", format!("{}; exit {seed_status}", step("seed", 0)))
+            + "release_after = [\"web\"]\n"
+            + &job("migrate", step("migrate", 3))
+    };
+    let folder = platform.manifest("ordered", &manifest(1, 0));
+    let deploy = |text: String, code: i32| {
+        fs::write(folder.join("atoll.toml"), text).unwrap();
+        platform.atoll().run_in(&folder, &["deploy"]).expect_code(code).stderr
+    };
+    let log = || fs::read_to_string(folder.join("log")).unwrap().replace('\n', " ");
+    let _deployed = (deploy(manifest(1, 0), 0), deploy(manifest(2, 0), 0));
+    assert_eq!(log(), "migrate1 web1 seed1 migrate2 web2 seed2 ");
+
+    let failed = deploy(manifest(3, 4), 3);
+    assert!(failed.contains("its release command exited with status 4"), "{failed}");
+    wait_until("the service that went first is rolled back", SOON, || log().ends_with("web3 seed3 web2 "));
+    let refused = deploy(manifest(4, 0) + "release_after = [\"seed\"]\n", 2);
+    assert!(refused.contains("would wait for itself"), "{refused}");
+    let _deleted = platform.atoll().run(&["delete", "ordered"]).expect_code(0);
+}
+
 fn a_release_command_comes_first(platform: &Platform) {
     let serve = ["sh", "-c", "test -e migrated && exec python3 -m http.server --bind 127.0.0.1 $$PORT"];
     let manifest = |command: &str, version: u32| {

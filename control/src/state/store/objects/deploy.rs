@@ -125,7 +125,8 @@ pub(crate) struct Deploy {
     /// The jobs that must succeed before anything is placed: release commands, by service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub waits_for: BTreeMap<ServiceName, InstanceId>,
-    /// For each release command that has not started yet: the services that must serve first, because it calls them.
+    /// For each release command that has not started yet: the services that must serve first. A service that
+    /// [starts first](Self::starts_first) has an entry too, while it waits for those of its `release_after`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<ServiceName, BTreeSet<ServiceName>>,
     /// The services that don't wait for the release commands of others.
@@ -177,7 +178,9 @@ impl Deploy {
             Some(SeedingPhase::Restore) => false,
             // A database's own scrub command is its client.
             Some(SeedingPhase::Scrub) => true,
-            Some(SeedingPhase::Release) | None => !self.waits_for.contains_key(service),
+            Some(SeedingPhase::Release) | None => {
+                !self.waits_for.contains_key(service) && !self.needs.contains_key(service)
+            }
         };
         self.is_preparing() && !(may_go_first && self.starts_first.contains(service))
     }
