@@ -52,6 +52,8 @@ struct Draft {
     entrypoint: Option<Vec<String>>,
     command: Option<Vec<String>>,
     dependencies: Vec<order::Dependency>,
+    /// The positions of the services whose addresses it has.
+    callees: BTreeSet<usize>,
     ports: Vec<ports::Port>,
     /// Whether something shows that it speaks HTTP.
     gets_http: bool,

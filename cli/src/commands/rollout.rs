@@ -52,7 +52,7 @@ pub(super) async fn wait_to_the_end(
     for service in &accepted.unchanged {
         out::note(&format!("{shown}/{}  unchanged, its instances keep running", out::harmless(service)));
     }
-    for service in &accepted.starts_first {
+    for service in accepted.starts_first.iter().filter(|service| !accepted.unchanged.contains(service)) {
         out::note(&format!(
             "{shown}/{}  starts first, because a release command needs it",
             out::cell(service)

@@ -125,6 +125,7 @@ pub(crate) fn start(
 /// Lets a release command start, or the instances of a service without one: the services that it needs serve.
 pub(crate) fn start_held(
     change: &mut Change<'_>,
+    context: &Context,
     org: &OrgName,
     deploy: &ObjectId,
     service: &ServiceName,
@@ -135,7 +136,8 @@ pub(crate) fn start_held(
     let tail = deploy.waits_for.get(service).map(|id| format!("{org}/{}/{service}/{id}", deploy.app));
     match tail.and_then(|tail| change.get::<Job>(&tail)) {
         Some(job) => change.put(&Job { is_held: false, ..job }),
-        None => Ok(()),
+        // The service is no longer held back, so its callers need its new records.
+        None => records::publish(change, context, org, &deploy.app).map(drop),
     }
 }
 

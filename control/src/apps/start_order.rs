@@ -22,7 +22,8 @@ pub(super) fn needs(
         }
         let mut needed = reached(&next, |name| listed(app, name));
         if commands.contains(&next) {
-            needed.extend(called_first(org, app, &next, commands).intersection(unreachable).cloned());
+            let called = called_first(org, app, (&next, &needed), commands);
+            needed.extend(called.intersection(unreachable).cloned());
         }
         open.extend(needed.iter().cloned());
         needs.insert(next, needed);
@@ -36,13 +37,20 @@ pub(super) fn in_cycle(app: &CompiledApp) -> Option<&ServiceName> {
     app.services.keys().find(|start| reached(start, |name| listed(app, name)).contains(*start))
 }
 
-/// The services that a command calls, directly or not, and that can start before it.
+/// The services that a command or its `prerequisites` call, directly or not, and that can start before it.
 ///
 /// An HTTP service that calls what the command calls, or the command's own service, is left out: it is likely to need
-/// what the command does, such as the tables of a shared database.
-fn called_first(org: &OrgName, app: &CompiledApp, owner: &ServiceName, commands: &Services) -> Services {
+/// what the command does, such as the tables of a shared database. A prerequisite serves before the command has run, so
+/// it needs all that it calls.
+fn called_first(
+    org: &OrgName,
+    app: &CompiledApp,
+    (owner, prerequisites): (&ServiceName, &Services),
+    commands: &Services,
+) -> Services {
     let called = |name: &ServiceName| calls(org, app, name);
     let direct = called(owner);
+    let of_prerequisites: Services = prerequisites.iter().flat_map(|name| reached(name, called)).collect();
     let goes_first = |name: &ServiceName| {
         let further = reached(name, called);
         let is_http = app.services.get(name).is_some_and(|spec| spec.protocol.is_http());
@@ -50,9 +58,9 @@ fn called_first(org: &OrgName, app: &CompiledApp, owner: &ServiceName, commands:
         // Two services must not wait for each other.
         let may_wait = commands.contains(name) || !listed(app, name).is_empty();
         let is_cycle = may_wait && reached(name, |next| &called(next) | &listed(app, next)).contains(owner);
-        name != owner && !(is_http && shares) && !is_cycle
+        name != owner && (!(is_http && shares) || of_prerequisites.contains(name)) && !is_cycle
     };
-    reached(owner, called).into_iter().filter(goes_first).collect()
+    (&reached(owner, called) | &of_prerequisites).into_iter().filter(goes_first).collect()
 }
 
 /// The services of the app that one has in `release_after`.
@@ -130,6 +138,7 @@ mod tests {
     fn listed_services_go_first_also_if_they_serve_already() {
         assert_eq!(needed("web/db db", "web", ""), "web>db");
         assert_eq!(needed("web/db db", "", ""), "", "no command runs");
+        assert_eq!(needed("seed>db/web web>api api>db db", "seed", "api"), "seed>api seed>web");
         assert_eq!(needed("web/gone", "web", ""), "");
         assert_eq!(
             needed("seed/web web/migrate migrate/db db", "seed,migrate", ""),

@@ -100,6 +100,7 @@ fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes
             );
             notes.todo(host.line, &key, what);
         }
+        draft.callees.extend((!own.is_empty() || !mounted.is_empty()).then_some(at));
         found.extend(own.into_iter().chain(mounted).filter(|_| index != at));
     }
     // A name with dots is for browsers, and nobody calls the only service.

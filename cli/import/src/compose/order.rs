@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 const NAMES: [&str; 8] =
     ["migrate", "migration", "migrations", "migrator", "init", "setup", "seed", "createbuckets"];
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Dependency {
     pub(super) line: usize,
     /// The other service's name in the file.
@@ -73,6 +73,40 @@ pub(super) fn needed_by(drafts: &[Draft], dependents: &[usize]) -> BTreeSet<usiz
         open.extend(needs(drafts, &drafts[next]).filter(|needed| found.insert(*needed)));
     }
     found
+}
+
+/// Makes a job depend on all that its dependencies may call, unless that needs the job. They serve visitors while it
+/// runs, and the services that no job needs start only after it.
+pub(super) fn add_callees(drafts: &mut [Draft], job: usize) {
+    let mut known = needed_by(drafts, &[job]);
+    let mut open = Vec::from_iter(known.iter().copied());
+    while let Some(caller) = open.pop() {
+        if is_one_off(drafts, caller) || ports::of_store(&drafts[caller]).is_some() {
+            continue;
+        }
+        for at in 0..drafts.len() {
+            if known.contains(&at) || !may_call(drafts, caller, at) || is_one_off(drafts, at) {
+                continue;
+            }
+            let needed = needed_by(drafts, &[at]);
+            if !needed.contains(&job) {
+                open.extend(needed.into_iter().chain([at]).filter(|new| known.insert(*new)));
+                let name = drafts[at].name_in_source().to_owned();
+                drafts[job].dependencies.push(Dependency { name, ..Dependency::default() });
+            }
+        }
+    }
+}
+
+/// The user's own code may have any name built in, unless nothing shows that it is more than a backend. Its other
+/// services without a port are its workers.
+fn may_call(drafts: &[Draft], caller: usize, callee: usize) -> bool {
+    let (own, other) = (&drafts[caller], &drafts[callee].service);
+    let is_backend = !own.service.public && own.dependencies.is_empty() && own.callees.is_empty();
+    own.callees.contains(&callee)
+        || own.dockerfile.is_some()
+            && !is_backend
+            && (other.listens || other.container != own.service.container)
 }
 
 /// Whether a service runs once, to its end.

@@ -2,7 +2,7 @@
 
 use super::commands::of_dockerfile;
 use super::{Draft, order};
-use crate::app::{Protocol, Service};
+use crate::app::{Protocol, Service, Variable};
 use crate::notes::Notes;
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ const RARELY: &str = "0 0 29 2 *";
 
 pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
     let one_offs: Vec<usize> = (0..drafts.len()).filter(|at| order::is_one_off(drafts, *at)).collect();
+    one_offs.iter().for_each(|job| order::add_callees(drafts, *job));
     let prerequisites = order::needed_by(drafts, &one_offs);
     for at in one_offs.iter().chain(&prerequisites).copied() {
         let needed = order::needs(drafts, &drafts[at]).map(|needed| drafts[needed].service.name.clone());
@@ -36,9 +37,20 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
         others.sort_by_key(|other| !order::needs(drafts, &drafts[*other]).any(|needed| needed == at));
         let owner = others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?)));
         let (variables, after) = (job.service.compose_inputs.clone(), job.service.release_after.clone());
-        add_awaits(drafts, at, owner.as_ref().map_or(at, |(owner, _)| *owner));
+        let runner = owner.as_ref().map_or(at, |(owner, _)| *owner);
+        add_awaits(drafts, at, runner);
+        let earlier = order::needed_by(drafts, &[at]).into_iter().filter(|needed| one_offs.contains(needed));
+        let earlier = Vec::from_iter(earlier.map(|needed| drafts[needed].service.name.clone()));
+        drafts[runner].service.awaits.extend(earlier);
         match owner {
             Some((owner, command)) => {
+                let (job, runner) = (&drafts[at], &drafts[owner].service);
+                let extra = extra_variables(runner, &job.service).join(", ");
+                if !extra.is_empty() {
+                    let what =
+                        format!("it is the release command of `{}`, so it also gets {extra}", runner.name);
+                    notes.lost(job.service.line, &job.key, what);
+                }
                 let owner = &mut drafts[owner];
                 owner.service.compose_inputs.extend(variables);
                 (owner.service.release_command, owner.service.release_after) = (command, after);
@@ -60,19 +72,35 @@ fn add_awaits(drafts: &mut [Draft], job: usize, owner: usize) {
     }
 }
 
+/// The names of the variables that a service has, and another one lacks or has with another value.
+fn extra_variables<'a>(service: &'a Service, other: &Service) -> Vec<&'a str> {
+    let is_shared = |variable: &Variable| {
+        other.env.iter().any(|own| own.name == variable.name && own.value == variable.value)
+    };
+    service
+        .env
+        .iter()
+        .filter(|variable| !is_shared(variable))
+        .map(|variable| variable.name.as_str())
+        .collect()
+}
+
 /// The release command by which `owner` does exactly what `job` does, if there is one.
 fn command_in(owner: &Draft, job: &Draft) -> Option<Vec<String>> {
     let (own, other) = (&owner.service, &job.service);
-    let has = |variable: &crate::app::Variable| {
-        own.env.iter().any(|own| own.name == variable.name && own.value == variable.value)
-    };
     let place = |service: &Service| {
-        (service.settings.user.clone(), service.settings.working_dir.clone(), service.settings.read_only)
+        let limits = service.limits.as_ref().map(|limits| limits.resources);
+        (
+            service.settings.user.clone(),
+            service.settings.working_dir.clone(),
+            service.settings.read_only,
+            limits,
+        )
     };
     let is_alike = own.container == other.container
         && own.folder == other.folder
         && place(own) == place(other)
-        && other.env.iter().all(has)
+        && extra_variables(other, own).is_empty()
         && other.settings.mounts.iter().all(|mount| own.settings.mounts.contains(mount));
     if !is_alike || !own.release_command.is_empty() {
         return None;
@@ -118,6 +146,13 @@ fn keep_apart(job: &mut Draft, notes: &mut Notes) {
     (service.schedule, service.protocol, service.listens, service.public) =
         (Some(RARELY), Protocol::Http, false, false);
     (service.scale, service.stop_timeout_ms, service.has_one_region) = (None, None, false);
+    if service.settings.hostname.take().is_some() {
+        notes.lost(
+            service.line,
+            &format!("{}.hostname", job.key),
+            "a one-off service gets a hostname of its own",
+        );
+    }
     service.checks.clear();
     service.volumes.clear();
     service.further_ports.clear();

@@ -487,6 +487,23 @@ fn one_off_services_keep_their_order() {
         ["migrate:migrate:the-db", "the-db::", "web::migrate", "worker:seed:web"]
     );
     assert!(to_do(&import).is_empty());
+    assert_eq!(import.awaited_commands["worker"], "migrate");
+}
+
+#[test]
+fn what_a_service_calls_goes_first_with_it() {
+    let text = "services:
+  web: { image: a, command: serve, environment: { API: 'http://find:9000', LATE: 'http://late' } }
+  find: { image: b }
+  late: { image: b, depends_on: { seed: { condition: service_completed_successfully } } }
+  seed: { image: a, command: seed, hostname: seeder, depends_on: [web] }
+  worker: { image: a, command: work, environment: { DB: replica } }
+";
+    let (manifest, import) = deployed(text, &[]);
+    assert!(import.notes.iter().any(|note| note.what.ends_with("`worker`, so it also gets DB")));
+    let after = service(&manifest, "worker").release_after.iter().map(ToString::to_string);
+    assert_eq!(Vec::from_iter(after), ["find", "web"]);
+    assert!(to_do(&import).is_empty());
 }
 
 #[test]

@@ -524,7 +524,9 @@ pub(super) fn apply(
             Step::Fail(org, deploy, cause, output) => {
                 apps::fail(change, context, &org, &deploy, cause, output)?;
             }
-            Step::StartCommand(org, deploy, service) => jobs::start_held(change, &org, &deploy, &service)?,
+            Step::StartCommand(org, deploy, service) => {
+                jobs::start_held(change, context, &org, &deploy, &service)?
+            }
             Step::AdvanceSeeding(org, deploy) => apps::seeding::advance(change, context, &org, &deploy)?,
             Step::Release(cluster, _) if is_suspended(change, &cluster.org) => {}
             Step::Release(cluster, next) => go_on(change, context, &cluster, next)?,

@@ -289,7 +289,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         adjusts: fields!(release_command),
     }
     "release_after" {
-        example: r#"release_after = ["web"]"#,
+        example: r#"release_after = ["api"]"#,
         default: "none",
         text: "The services that a deploy updates before it runs this one's release command. See \
             [jobs](../guides/apps/jobs.md#order-release-commands)",

@@ -115,7 +115,10 @@ fn release_commands_run_in_their_order() {
         };
         program_manifest("ordered", "cdg", &["sh", "-c", &serve])
             + "release_after = [\"migrate\"]\n"
-            + &job("seed", format!("{}; exit {seed_status}", step("seed", 0)))
+            + &job(
+                "seed",
+                format!("{} && {}; exit {seed_status}", "curl -sf http://web/ -o /dev/null", step("seed", 0)),
+            )
             + "release_after = [\"web\"]\n"
             + &job("migrate", step("migrate", 3))
     };
