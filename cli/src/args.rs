@@ -6,6 +6,7 @@ mod ca;
 mod dashboard;
 mod databases;
 mod doctor;
+mod env;
 mod examples;
 mod history;
 mod instances;
@@ -25,6 +26,7 @@ pub(crate) use ca::*;
 pub(crate) use dashboard::*;
 pub(crate) use databases::*;
 pub(crate) use doctor::*;
+pub(crate) use env::*;
 pub(crate) use history::*;
 pub(crate) use instances::*;
 pub(crate) use node::*;
@@ -257,6 +259,9 @@ pub(crate) enum Command {
     /// List jobs: one-off jobs of `atoll run`, and cron jobs
     #[command(after_help = examples::JOBS)]
     Jobs(JobsArgs),
+    /// List, set, import and unset the variables of an app, which outlast its deploys
+    #[command(after_help = examples::ENV)]
+    Env(EnvArgs),
     /// List, set, import and remove secrets, which services get as environment variables or files
     #[command(after_help = examples::SECRETS)]
     Secrets(SecretsArgs),

@@ -24,6 +24,7 @@ mod doctor;
 mod domains;
 mod drain;
 mod endpoints;
+mod env;
 mod events;
 mod exec;
 mod explain;
@@ -200,6 +201,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Jobs(args) => block_on(jobs::jobs(args, global)).map(done),
         Command::Backups(args) => block_on(backups::run(args, global)).map(done),
         Command::Volumes(args) => block_on(volumes::run(args, global)).map(done),
+        Command::Env(args) => block_on(env::run(args, global)).map(done),
         Command::Secrets(args) => block_on(secrets::run(args, global)).map(done),
         Command::Ci(command) => block_on(ci::run(command, global)).map(done),
         Command::Orgs(command) => block_on(access::orgs(command, global)).map(done),

@@ -59,6 +59,7 @@ mod start_order;
 pub(crate) mod suspension;
 mod undo;
 pub(crate) mod validate;
+pub(crate) mod variables;
 pub(crate) mod volume_moves;
 pub(crate) mod volume_order;
 pub(crate) mod volume_warnings;
@@ -90,6 +91,8 @@ use tokio::sync::watch;
 pub(crate) struct Context {
     /// Apps answer at `<app>.<zone>`.
     pub zone: Arc<str>,
+    /// The port of their URLs.
+    pub https_port: u16,
     /// Regions that an app may name.
     pub regions: regions::Regions,
     /// Issues and seals certificates.

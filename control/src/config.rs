@@ -408,10 +408,14 @@ impl Config {
     /// The URL of a public domain.
     #[must_use]
     pub fn url(&self, domain: &str) -> String {
-        match self.public_https_port {
-            443 => format!("https://{domain}"),
-            port => format!("https://{domain}:{port}"),
-        }
+        https_url(domain, self.public_https_port)
+    }
+}
+
+pub(crate) fn https_url(domain: &str, port: u16) -> String {
+    match port {
+        443 => format!("https://{domain}"),
+        port => format!("https://{domain}:{port}"),
     }
 }
 

@@ -91,6 +91,7 @@ impl Platform {
         let context = Context {
             world: world_out.clone(),
             zone: config.zone.as_str().into(),
+            https_port: config.public_https_port,
             regions: crate::apps::regions::Regions::new(&config.regions, &store),
             certificates,
             now_ms: 0,

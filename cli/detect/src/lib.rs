@@ -17,12 +17,13 @@ mod python;
 mod ruby;
 mod rust;
 mod site;
+mod variables;
 mod version;
 mod warnings;
 mod write;
 
 pub use folder::Repository;
-pub use program::{Database, GeneratedFile, Program, Site};
+pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
 pub use project::{Project, Service};
 pub use warnings::warnings;
 
@@ -109,14 +110,16 @@ pub fn detect(repository: &dyn Repository, engine: ContainerEngine) -> Result<Pr
 
 fn program(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> {
     let of_language = of_language(folder, engine);
-    match (dockerfile::name(folder), of_language) {
+    let mut program = match (dockerfile::name(folder), of_language) {
         (None, program) => program,
         // As a static site, the sources of the Dockerfile's server would be published.
         (Some(name), Some(program)) if engine == ContainerEngine::Missing && program.site.is_none() => {
             Some(program.note(format!("note: {name} is not used, because a host has no container engine")))
         }
         (Some(name), program) => Some(dockerfile::detect(folder, name, program, engine)),
-    }
+    }?;
+    variables::add(folder, &mut program);
+    Some(program)
 }
 
 fn of_language(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> {

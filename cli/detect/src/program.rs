@@ -3,7 +3,9 @@
 use crate::folder::join;
 use atoll_import::{PROGRAM_FILES, in_folder, literal};
 use atoll_manifest::Build;
+use atoll_model::SecretName;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Where the providers' servers listen outside a container.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
@@ -25,6 +27,8 @@ pub struct Program {
     pub env: BTreeMap<String, String>,
     /// The variables that need a generated secret, and its length.
     pub secrets: BTreeMap<String, u8>,
+    /// The variables whose values only the user knows.
+    pub required_variables: Vec<RequiredVariable>,
     /// The databases for which it has a driver.
     pub databases: BTreeSet<Database>,
     /// `release_command` of the manifest.
@@ -46,6 +50,25 @@ pub struct Program {
     pub(crate) image_setup: Vec<&'static str>,
     /// Whether it is built from the repository's root, as a member of a workspace is.
     pub(crate) builds_at_root: bool,
+}
+
+/// A variable whose value only the user knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequiredVariable {
+    /// A valid name for a variable of the app.
+    pub name: SecretName,
+    /// The file that requires it.
+    pub source: &'static str,
+    /// What that file says about it.
+    pub description: String,
+}
+
+impl fmt::Display for RequiredVariable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, source, description } = self;
+        let separator = if description.is_empty() { "" } else { ": " };
+        write!(f, "{source} requires {name}{separator}{description}")
+    }
 }
 
 /// A static site.

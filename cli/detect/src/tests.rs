@@ -36,6 +36,7 @@ fn description(project: &Project) -> String {
     text += &format!("{:?}", project.databases());
     for Service { program, .. } in &project.services {
         text += &program.notes.join("\n");
+        text.extend(program.required_variables.iter().map(|one| format!("{one}\n")));
         text.extend(program.generated.iter().map(|file| format!("{}:\n{}", file.path, file.text)));
     }
     text

@@ -7,14 +7,13 @@ use crate::{go, node, site};
 const UNREAD: &[(&str, &str)] = &[
     ("netlify.toml", "put its redirects and headers into the files `_redirects` and `_headers`"),
     ("vercel.json", "put its redirects and headers into `[[host]]`, or a site's `_redirects` and `_headers`"),
-    ("app.json", "put its variables under `env`, and get its databases with `atoll add`"),
 ];
 
 /// The reasons why [`crate::detect`] may find less than the user expects.
 #[must_use]
 pub fn warnings(repository: &dyn Repository) -> Vec<String> {
     let root = Folder::root(repository);
-    let json = ["package.json", "composer.json"].into_iter().filter_map(|name| {
+    let json = ["package.json", "composer.json", "app.json"].into_iter().filter_map(|name| {
         let error = serde_json::from_str::<serde_json::Value>(&root.read(name)?).err()?;
         Some(format!("{name} is not valid JSON: {error}"))
     });
@@ -33,7 +32,12 @@ pub fn warnings(repository: &dyn Repository) -> Vec<String> {
         .iter()
         .filter(|(name, _)| root.has(name))
         .map(|(name, advice)| format!("{name} is not read: {advice}"));
+    let has_add_ons = |json: serde_json::Value| json.get("addons").or_else(|| json.get("scripts")).is_some();
     let refusals = [
+        root.read_json("app.json").is_some_and(has_add_ons).then(|| {
+            "only the variables of app.json are read: use `atoll add` for its add-ons, and `atoll run` for its scripts"
+                .to_owned()
+        }),
         site::refusal(&root),
         go::is_hugo(&root)
             .then(|| "Hugo's build is not detected: run `hugo`, and set `static = \"public\"`".to_owned()),

@@ -129,6 +129,12 @@ pub(crate) struct LaunchArgs {
     /// Ask nothing: add the databases that the app has drivers for, and deploy
     #[arg(short, long)]
     pub yes: bool,
+    /// Set a variable of the app, as `atoll env set` does; can be repeated
+    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    pub env: Vec<String>,
+    /// Set the variables of a dotenv file, as `atoll env import` does
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Args)]

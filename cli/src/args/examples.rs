@@ -85,6 +85,7 @@ pub(super) const LAUNCH: &str = "\
 Examples:
   atoll launch                  show what is in this folder, offer its databases, and deploy it
   atoll launch shop --yes       name the app `shop`, and ask nothing
+  atoll launch -e TZ=UTC        set a variable before the first deploy
   atoll launch -y -o json       print the finished deploy as JSON
 
 `atoll launch --yes` does what `atoll init` and `atoll deploy` do. If the folder has an atoll.toml, it deploys
@@ -393,6 +394,15 @@ Examples:
   atoll release pause shop/web
   atoll release promote               in the folder of the app's atoll.toml
   atoll release abort shop/web";
+
+pub(super) const ENV: &str = "\
+Examples:
+  atoll env set LOG_LEVEL=debug            in the folder of the app's atoll.toml
+  atoll env set SMTP_PASSWORD --app shop   asks for the value, and does not show it
+  atoll env import .env.production
+  atoll env unset LOG_LEVEL
+
+They override the manifest's variables, and are stored as secrets. `atoll exec -- env` shows what an instance has.";
 
 pub(super) const SECRETS: &str = "\
 Examples:

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// The overview describes the first group, and only names the commands of the others.
 const GROUPS: &[(&str, &str)] = &[
-    ("Everyday commands", "launch deploy status logs open exec secrets scale rollback dashboard"),
+    ("Everyday commands", "launch deploy status logs open exec env secrets scale rollback dashboard"),
     ("Get started", "dev login init import convert doctor"),
     ("Apps", "apps services instances revisions plan release restart delete"),
     ("Jobs and data", "run jobs add connect forward volumes backups"),

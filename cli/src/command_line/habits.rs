@@ -39,8 +39,8 @@ const VERBS: &[&[&str]] =
 
 const HINTS: &[(&[&str], &str)] = &[
     (
-        &["env", "config", "variables", "vars"],
-        "set variables under `[env]` in atoll.toml, and secret ones with `atoll secrets set NAME`; `atoll exec -- env` shows what an instance has",
+        &["config", "variables", "vars"],
+        "`atoll env` lists, sets and imports variables; others are under `[env]` in atoll.toml",
     ),
     (
         &["validate", "check", "config validate"],

@@ -138,6 +138,7 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         | Command::Scale(_) => Flag,
         Command::Plan(_)
         | Command::Import(_)
+        | Command::Env(_)
         | Command::Secrets(_)
         | Command::Audit(_)
         | Command::Explain(_) => Flag,

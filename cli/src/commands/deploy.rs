@@ -51,6 +51,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, no_local_build, .. } = args;
     let is_preview = args.preview.is_some();
     let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build, is_preview };
+    let real_app = manifest.app.clone();
     let preview = preview::parameters(&mut manifest, &args)?;
     preparation.narrow(&manifest, service.as_ref(), is_preview);
     if args.dry_run {
@@ -63,6 +64,9 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview);
     let check_query = query(parameters.clone().chain(["dry_run=true&strict=true".to_owned()]));
     compatibility::check(&api, &manifest).await?;
+    if is_preview {
+        preview::note_missing_variables(&api, real_app.as_str(), manifest.app.as_str()).await;
+    }
     let discards_data =
         warnings::note_before_change(&api, manifest.app.as_str(), service.as_ref().map(ServiceName::as_str))
             .await;

@@ -26,7 +26,14 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
             "warning: the app `{app}` exists already, and a deploy would replace it: change `app` in {FILE}"
         ));
     }
+    let required = draft.required_variables();
     let summary = draft.save(&databases, global).await?;
+    for variable in required {
+        out::note(&out::harmless(&format!(
+            "next: {variable}; set it with `atoll env set {}`",
+            variable.name
+        )));
+    }
     if global.output == Format::Json {
         out::json(&summary);
     }

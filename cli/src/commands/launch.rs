@@ -1,15 +1,16 @@
 //! `atoll launch`
 
 mod first_request;
+mod variables;
 
 use super::init::{Draft, FILE};
 use super::support::agreed;
-use super::{api, deploy};
+use super::{api, api_to_change, deploy, env};
 use crate::args::{Database, DeployArgs, Global, LaunchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::Ready;
-use atoll_detect::{LOOKED_FOR, UnknownProject};
+use atoll_detect::{LOOKED_FOR, RequiredVariable, UnknownProject};
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -22,13 +23,21 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     }
     // What is written depends on the platform's hosts, so nothing is written without one.
     let _reachable: Ready = api(global)?.readiness().await?;
+    let (mut values, mut required) = (variables::given(&args).await?, Vec::new());
     if !Path::new(FILE).exists() {
-        write_manifest(&args, global).await?;
+        required = write_manifest(&args, global).await?;
     } else if args.init.dockerfile || args.init.no_databases {
         return Err(Failure::usage(format!("{FILE} already exists, and these options are for a new one"))
             .fix("remove the file, or run `atoll deploy`"));
     } else {
         out::note(&format!("{FILE} already exists; it is deployed as it is"));
+    }
+    if !values.is_empty() || !required.is_empty() {
+        let (api, app) = (api_to_change(global)?, deploy::parse_manifest(Path::new(FILE))?.app);
+        variables::complete(&mut values, &env::names(&api, app.as_str()).await?, &required, asks).await?;
+        if !values.is_empty() {
+            env::store(&api, app.as_str(), &values).await?;
+        }
     }
     if asks && !agreed("deploy now?")? {
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
@@ -38,7 +47,8 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     first_request::check(&api(global)?, deploy::parse_manifest(Path::new(FILE))?.app.as_str()).await
 }
 
-async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome {
+/// Returns the variables that the app needs besides.
+async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<Vec<RequiredVariable>> {
     let draft = Draft::detect(&args.init, global).await?;
     if !draft.is_detected {
         return Err(Failure::usage(format!("{UnknownProject}; looked for:"))
@@ -63,5 +73,6 @@ async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome {
             chosen.insert(database);
         }
     }
-    draft.save(&chosen, global).await.map(drop)
+    let required = draft.required_variables();
+    draft.save(&chosen, global).await.map(|_| required)
 }

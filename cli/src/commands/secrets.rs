@@ -20,6 +20,8 @@ use http::Method;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Read};
 
+pub(super) use import::read as read_dotenv;
+
 const COLUMNS: [Column; 6] = [
     Column("APP", "app"),
     Column("NAME", "name"),
@@ -133,7 +135,8 @@ async fn set(
     } else if secret.used_by.is_empty() {
         let variable = name.as_str().to_uppercase().replace(['-', '.'], "_");
         out::note(&format!(
-            "no service uses it yet: write `env = {{ {variable} = {{ secret = \"{name}\" }} }}` in atoll.toml"
+            "no service uses it yet: write `env = {{ {variable} = {{ secret = \"{name}\" }} }}` in atoll.toml, or set it \
+             with `atoll env set`"
         ));
     }
     follow(&api, &restarts, !options.no_wait).await?;
@@ -141,6 +144,16 @@ async fn set(
         out::json(&answer);
     }
     Ok(())
+}
+
+/// Reads the value of a variable.
+pub(super) async fn read_text(name: &SecretName) -> Outcome<String> {
+    let (value, remark) = as_meant(read_value(name).await?)?;
+    let text = String::from_utf8(value).map_err(|_| {
+        Failure::usage("the value is no text in UTF-8").fix("make it a secret, and pass that as a file")
+    })?;
+    remark.into_iter().for_each(out::note);
+    Ok(text)
 }
 
 /// Reads the value: a hidden line from a terminal, or all of stdin.

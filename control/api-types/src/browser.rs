@@ -17,7 +17,7 @@ pub fn may_request(method: &str, path: &str) -> bool {
             | ("PUT" | "DELETE", ["apps" | "domains", _] | ["apps", _, "secrets", _])
             | ("POST", ["apps", _, "rollback" | "cancel" | "purges" | "restart"])
             | ("POST", ["apps", _, "services", _, "release" | "jobs" | "backups"])
-            | ("PATCH", ["apps", _, "services", _, "scale"])
+            | ("PATCH", ["apps", _, "variables"] | ["apps", _, "services", _, "scale"])
             | ("DELETE", ["jobs" | "volumes" | "members" | "nodes", _])
             | ("POST", ["backups", _, "restore"] | ["volumes", _, "use"])
             | ("POST", ["invitations"] | ["members", _, "unblock"])

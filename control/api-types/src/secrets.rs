@@ -23,6 +23,9 @@ pub struct SecretView {
     #[serde(default)]
     #[schema(required = true)]
     pub apps_to_restart: Vec<String>,
+    /// Present if it is a variable of its app: the services that get it. Empty: all but the databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variable_for: Option<Vec<String>>,
 }
 
 /// A secret that was set or removed.
@@ -84,6 +87,40 @@ pub struct SecretsResponse {
     pub secrets: Vec<SecretView>,
     /// The deploys that give their users new instances, by app.
     pub restarts: BTreeMap<String, String>,
+}
+
+/// Changes to the variables of an app, which are made together or not at all.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VariablesRequest {
+    /// The values by the variables' names.
+    #[serde(default)]
+    pub set: BTreeMap<String, String>,
+    /// The names of the variables to remove.
+    #[serde(default)]
+    pub unset: Vec<String>,
+    /// The services that get those of `set`. Empty: all but the databases. Absent: as before.
+    pub services: Option<Vec<String>>,
+    /// Whether the app is deployed with them now. Without that, its next deploy applies them.
+    #[serde(default = "yes")]
+    #[schema(default = true)]
+    pub deploy: bool,
+}
+
+/// Keeps the values out of logs.
+impl std::fmt::Debug for VariablesRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("VariablesRequest").finish_non_exhaustive()
+    }
+}
+
+/// The variables of an app after a change.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct VariablesResponse {
+    pub variables: Vec<SecretView>,
+    /// The deploy that applies them. Absent if none was asked for, or if the app does not exist yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deploy: Option<crate::deploys::AcceptedDeploy>,
 }
 
 const fn yes() -> bool {

@@ -18,6 +18,7 @@ pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;
 pub(super) mod streams;
+pub(super) mod variables;
 pub(super) mod volume_moves;
 pub(super) mod volumes;
 
@@ -246,6 +247,7 @@ pub(super) async fn deploy(
         Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),
         None => Vec::new(),
     };
+    warnings.extend(api.store.read(|store| crate::apps::variables::apply(store, &caller.org, &mut compiled)));
     warnings.extend(default_warnings);
     warnings
         .extend(api.store.read(|store| quotas::volumes::apply_default(store, &caller.org, &mut compiled)));

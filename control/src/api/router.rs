@@ -11,7 +11,7 @@ pub(super) mod openapi;
 use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
     self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets,
-    status, streams, volume_moves, volumes,
+    status, streams, variables, volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
@@ -78,7 +78,7 @@ table! {
         purges::create,
         addresses::edit, addresses::remove,
         secrets::set, secrets::import, secrets::remove,
-        secrets::set_of_app, secrets::import_of_app, secrets::remove_of_app,
+        secrets::set_of_app, secrets::import_of_app, secrets::remove_of_app, variables::edit,
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
         volume_moves::create, volume_moves::cancel,
         backups::create, backups::verify, backups::restore, backups::remove, backup_downloads::download,

@@ -84,6 +84,7 @@ pub(super) fn generate(
             is_text: true,
             is_generated: true,
             outlived_app: false,
+            variable_for: None,
             set_ms: context.now_ms,
             by: caller.name.clone(),
         })?;

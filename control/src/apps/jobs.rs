@@ -164,7 +164,7 @@ pub(crate) fn place(
     (job.place, job.is_on_host) = (Some(place), true);
     change.put(&job)?;
     if let Some(placement) = job.as_placement() {
-        records::place_job(change, &placement, &spec, job.build.as_ref().map(|build| &build.order));
+        records::place_job(change, context, &placement, &spec, job.build.as_ref().map(|build| &build.order));
     }
     Ok(())
 }

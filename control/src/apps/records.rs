@@ -304,7 +304,8 @@ mod tests {
         assert_eq!(api.allow[0].from, ["default/shop/web", "default/x/y"]);
         assert_eq!(api.allow[0].http, ["GET /v1/**"]);
 
-        republish(&platform, |change| {
+        let context = platform.parts.context.clone();
+        republish(&platform, move |change| {
             let service = change.get_raw::<Service>("default/shop/web").unwrap();
             let revision = target_of(change, &service).unwrap();
             let placement = Placement {
@@ -319,7 +320,7 @@ mod tests {
                 restart: None,
                 volumes: None,
             };
-            place(change, &placement, &revision.spec).unwrap();
+            place(change, &context, &placement, &revision.spec).unwrap();
         })
         .await;
         let placements = desired::<record::Placement>(&platform, Kind::PLACEMENT);

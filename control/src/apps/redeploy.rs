@@ -89,7 +89,11 @@ pub(crate) fn accept_scale(
 }
 
 /// The app's services, or an error if a deploy of the app is unfinished.
-fn at_rest(change: &Change<'_>, caller: &Caller, app: &AppName) -> Result<Vec<Service>, DeployRejection> {
+pub(super) fn at_rest(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &AppName,
+) -> Result<Vec<Service>, DeployRejection> {
     let org = &caller.org;
     let stored = change.get::<App>(AppKey(org, app));
     match stored.and_then(|stored| unfinished(change, org, &stored.deploy)) {

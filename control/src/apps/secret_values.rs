@@ -111,6 +111,8 @@ pub(crate) fn faults(
     let referenced = spec.templates.iter().flat_map(|(variable, template)| {
         template.secrets().map(move |name| (format!("templates.{variable}"), name, true))
     });
+    let referenced =
+        referenced.chain(spec.app_variables.iter().map(|name| ("app_variables".to_owned(), name, false)));
     let further = spec.secret_references().filter_map(|(field, name)| {
         let path = match field {
             // The path of a variable has its name, so these are checked above.

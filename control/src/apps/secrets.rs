@@ -32,7 +32,11 @@ pub(crate) enum SecretRefusal {
     NotForEdges { app: AppName, name: SecretName, table: &'static str, why: String },
     #[error("there is no secret `{0}`; `atoll secrets list --all` shows those there are")]
     None(SecretName),
-    #[error("`{name}` is used by {users}: deploy them without it first", users = users.join(", "))]
+    #[error(
+        "the app has no variable `{0}`; `atoll env` lists them, and those of the manifest are removed there"
+    )]
+    NoVariable(SecretName),
+    #[error("`{name}` is used by {users}: deploy them without it first, or run `atoll env unset`", users = users.join(", "))]
     InUse { name: SecretName, users: Vec<String> },
     #[error("{0} is a preview, whose secrets are removed with it: set another value, or delete the preview")]
     OfPreview(AppName),
@@ -104,7 +108,8 @@ pub(crate) fn set(
             org: org.clone(),
             app: app.cloned(),
             name: name.clone(),
-            version: known.map_or(0, |known| known.version) + 1,
+            version: known.as_ref().map_or(0, |known| known.version) + 1,
+            variable_for: known.and_then(|known| known.variable_for),
             sealed: sealer.seal(&purpose(org, app, name), value).map_err(SecretRefusal::Seal)?,
             is_text: is_text(value),
             is_generated: false,

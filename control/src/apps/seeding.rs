@@ -18,9 +18,7 @@ use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
 use atoll_api_types::deploys::FailureCode;
 use atoll_model::app::CompiledApp;
-use atoll_model::{
-    AppName, ClusterName, NodeName, ObjectId, OrgName, Protocol, RegionName, ServiceName, ServiceSpec,
-};
+use atoll_model::{AppName, ClusterName, NodeName, ObjectId, OrgName, RegionName, ServiceName, ServiceSpec};
 use std::collections::{BTreeSet, VecDeque};
 
 /// What a deploy with `from_backup` does about the data.
@@ -169,23 +167,19 @@ pub(crate) fn volumes_for(
     Ok(VolumeSet { restoring, ..set })
 }
 
-/// A service whose data is reached through its port. Its scrub command is a client; that of others gets their files.
-fn is_database(spec: &ServiceSpec) -> bool {
-    spec.protocol == Protocol::Tcp && !spec.volumes.is_empty()
-}
-
-/// The runs of the scrub commands: one for each, or one for each set of volumes that it gets.
+/// The runs of the scrub commands: one for each, or one for each set of volumes that it gets. That of a database is its
+/// client, and gets none.
 fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDeque<Scrub> {
     let all: BTreeSet<ServiceName> = app.services.keys().cloned().collect();
     let databases =
-        || app.services.iter().filter(|(_, spec)| is_database(spec)).map(|(name, _)| name.clone());
+        || app.services.iter().filter(|(_, spec)| spec.is_database()).map(|(name, _)| name.clone());
     let mut scrubs = VecDeque::new();
     for (service, spec) in app.services.iter().filter(|(_, spec)| !spec.scrub_command.is_empty()) {
         let called = start_order::needs(org, app, &[service.clone()].into(), &all).into_values().flatten();
         let scrub =
             Scrub { service: service.clone(), needs: called.chain(databases()).collect(), volumes: None };
         let own: Vec<_> =
-            restores.iter().filter(|volumes| volumes.service == *service && !is_database(spec)).collect();
+            restores.iter().filter(|volumes| volumes.service == *service && !spec.is_database()).collect();
         scrubs.extend(own.iter().map(|volumes| Scrub { volumes: Some((*volumes).clone()), ..scrub.clone() }));
         scrubs.extend(own.is_empty().then_some(scrub));
     }
@@ -302,7 +296,7 @@ mod tests {
     use super::*;
     use crate::state::store::Store;
     use crate::state::store::objects::Backup;
-    use atoll_model::Volume;
+    use atoll_model::{Protocol, Volume};
     use std::collections::BTreeMap;
 
     fn service(protocol: Protocol, has_volume: bool, calls: &[&str]) -> ServiceSpec {

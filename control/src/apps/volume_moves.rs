@@ -78,7 +78,7 @@ pub(crate) fn advance(
 ) -> Result<VolumeSet, StoreError> {
     let Some(now) = set.latest_move.take() else { return Ok(set) };
     let (crosses_regions, before) = (now.from.region != now.to.region, now.phase);
-    let mut step = MoveStep { change, now_ms: context.now_ms, set, now };
+    let mut step = MoveStep { change, context, set, now };
     step.apply(event)?;
     let changes_regions = crosses_regions && step.now.phase != before;
     if step.now.phase.is_over() && !before.is_over() {
@@ -94,7 +94,7 @@ pub(crate) fn advance(
 
 struct MoveStep<'a, 'c> {
     change: &'a mut Change<'c>,
-    now_ms: u64,
+    context: &'a Context,
     set: VolumeSet,
     now: VolumeMove,
 }
@@ -134,7 +134,7 @@ impl MoveStep<'_, '_> {
                     .instance
                     .as_ref()
                     .and(self.now.stopped_ms)
-                    .map(|at| self.now_ms.saturating_sub(at).saturating_sub(healthy_ms));
+                    .map(|at| self.context.now_ms.saturating_sub(at).saturating_sub(healthy_ms));
                 self.set.stale_copies.push(StaleCopy { host: from.host, kept_as: None });
                 Done
             }
@@ -174,7 +174,8 @@ impl MoveStep<'_, '_> {
             MovePhase::Done => (EventLevel::Info, format!("{subject} is done")),
             _ => (EventLevel::Error, format!("{subject} has failed: {failure}")),
         };
-        let event = Event::of_service(&self.set.cluster, self.now_ms, EventKind::Move, level, &message);
+        let event =
+            Event::of_service(&self.set.cluster, self.context.now_ms, EventKind::Move, level, &message);
         timeline::append(self.change, &Event { region: Some(self.set.region.clone()), ..event })
     }
 
@@ -201,9 +202,9 @@ impl MoveStep<'_, '_> {
     }
 
     fn stop_source(&mut self) -> Result<(), StoreError> {
-        self.now.stopped_ms = Some(self.now_ms);
+        self.now.stopped_ms = Some(self.context.now_ms);
         let mut users = self.users().into_iter().filter(|user| user.host == self.now.from.host);
-        users.try_for_each(|user| records::drain(self.change, user, self.now_ms))
+        users.try_for_each(|user| records::drain(self.change, user, self.context.now_ms))
     }
 
     fn displace_users(&mut self, at: &VolumeLocation) {
@@ -227,18 +228,18 @@ impl MoveStep<'_, '_> {
             return Ok(());
         };
         let placement = Placement {
-            instance: InstanceId::from_parts(self.now_ms, rand::random()),
+            instance: InstanceId::from_parts(self.context.now_ms, rand::random()),
             cluster: cluster.clone(),
             revision: revision.id,
             region: at.region.clone(),
             host: at.host.clone(),
             state: PlacementState::Run,
-            placed_ms: self.now_ms,
-            state_ms: self.now_ms,
+            placed_ms: self.context.now_ms,
+            state_ms: self.context.now_ms,
             restart: instance.restart.clone(),
             volumes: Some(self.set.id.clone()),
         };
-        records::place(self.change, &placement, &revision.spec)
+        records::place(self.change, self.context, &placement, &revision.spec)
     }
 
     /// Makes the copy there the valid one. A backup is restored where its volumes are.
@@ -248,7 +249,7 @@ impl MoveStep<'_, '_> {
         let is_active = order.active().any(|set| set.id == self.set.id);
         if region != self.set.region {
             if is_active {
-                order.retire_surplus(self.change, &[&self.set.region, &region], self.now_ms)?;
+                order.retire_surplus(self.change, &[&self.set.region, &region], self.context.now_ms)?;
             }
             self.set.ordinal = Some(volume_order::allocate_ordinal(self.change, &self.set.cluster, &region)?);
         }
@@ -269,7 +270,7 @@ impl MoveStep<'_, '_> {
 
     /// Keeps the copy there as volumes of their own, and returns their id.
     fn keep_copy(&mut self, at: &VolumeLocation, what: &str) -> Result<ObjectId, StoreError> {
-        let (id, place) = (object_id(self.now_ms), (&self.set.cluster, &at.region, &at.host));
+        let (id, place) = (object_id(self.context.now_ms), (&self.set.cluster, &at.region, &at.host));
         self.now.failure += &format!("; {what} is kept as volumes {id} on {}", at.host);
         self.set.stale_copies.push(StaleCopy { host: at.host.clone(), kept_as: Some(id.clone()) });
         self.change.put(&VolumeSet {
@@ -277,7 +278,7 @@ impl MoveStep<'_, '_> {
             mounts: self.set.mounts.clone(),
             restored_of: Some(self.set.origin().clone()),
             manifest_region: at.manifest_region.clone(),
-            ..VolumeSet::existing(id.clone(), place, self.set.names.clone(), self.now_ms)
+            ..VolumeSet::existing(id.clone(), place, self.set.names.clone(), self.context.now_ms)
         })?;
         Ok(id)
     }

@@ -81,7 +81,14 @@ impl Resources {
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
         let (zone, regions) = (config.zone.as_str().into(), Regions::new(&config.regions, &store));
         Parts {
-            context: Context { zone, regions, certificates, world: world.clone(), now_ms: 0 },
+            context: Context {
+                zone,
+                https_port: config.public_https_port,
+                regions,
+                certificates,
+                world: world.clone(),
+                now_ms: 0,
+            },
             metrics: ControlMetrics::new(&handles.metrics),
             traffic: Traffic::new(config.endpoint_segments_max, &handles.metrics),
             history: History::new(history, &handles.metrics),

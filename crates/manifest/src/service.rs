@@ -47,6 +47,7 @@ const GIVEN: &[&str] = &[
     "ATOLL_HOSTNAME",
     "ATOLL_ADDRESS",
     "ATOLL_REVISION",
+    "ATOLL_URL",
 ];
 
 const ARGUMENTS_MAX: usize = 256;
@@ -161,6 +162,7 @@ pub(super) fn read(
         secrets: env.secrets,
         mounted_secrets: env.mounted_secrets,
         compose_inputs: Default::default(),
+        app_variables: Vec::new(),
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),

@@ -218,6 +218,10 @@ pub struct ServiceSpec {
     /// deploy of that file must have them too.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub compose_inputs: BTreeSet<String>,
+    /// The app's variables that it gets: secrets, which override its other variables of the same names. Control fills
+    /// this in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub app_variables: Vec<crate::SecretName>,
     /// The entries of `secrets` that a container gets only as files in `/run/secrets`, without a variable.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub mounted_secrets: BTreeSet<String>,
@@ -383,6 +387,12 @@ impl ServiceSpec {
     #[must_use]
     pub fn is_external(&self) -> bool {
         !self.endpoints.is_empty() || !self.catalogs.is_empty()
+    }
+
+    /// Whether its data is reached through its port.
+    #[must_use]
+    pub fn is_database(&self) -> bool {
+        self.protocol == Protocol::Tcp && !self.volumes.is_empty()
     }
 
     /// Whether instances of one specification can serve for the other. Differences may only concern others, such as

@@ -1,5 +1,7 @@
 //! The names of environment variables.
 
+use crate::SecretName;
+
 /// Describes [`is_environment_name`].
 pub const ENVIRONMENT_NAME_RULE: &str =
     "the name of a variable is letters, digits, `_`, `-` and `.`, and starts with a letter or `_`";
@@ -15,6 +17,19 @@ pub fn is_variable(name: &str) -> bool {
 pub fn is_environment_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+}
+
+/// Checks the name of an app's variable, which is that of its secret too.
+///
+/// # Errors
+/// The reason. It does not repeat an invalid name, which may be a misplaced value.
+pub fn app_variable_name(name: &str) -> Result<SecretName, String> {
+    let valid = name.parse::<SecretName>().ok().filter(|_| is_environment_name(name));
+    let valid = valid.ok_or_else(|| format!("{ENVIRONMENT_NAME_RULE}, with 64 characters at most"))?;
+    if name == "PORT" || name.starts_with("ATOLL_") {
+        return Err("Atoll sets PORT and the variables that begin with ATOLL_".to_owned());
+    }
+    Ok(valid)
 }
 
 /// Whether a host can keep the variable's secret in a file of this name, within the instance's folder.

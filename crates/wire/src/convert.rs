@@ -29,8 +29,8 @@ use crate::record;
 use atoll_model::external::EgressRule;
 use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, ServiceSpec};
 
-/// The fields of a service that concern only its deploy, and no host.
-const DEPLOY_FIELDS: &[&str] = &["compose_inputs", "release_after"];
+/// The fields of a service that no host reads.
+const CONTROL_FIELDS: &[&str] = &["compose_inputs", "release_after", "app_variables"];
 
 /// A specification from the wire that this version does not understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -79,7 +79,7 @@ impl From<&ServiceSpec> for record::Spec {
             run_with_secrets,
             secrets,
             working_dir: spec.working_dir.clone(),
-            env: spec.env.clone(),
+            env: spec.env.clone().into_iter().filter(|(name, _)| !spec.has_app_variable(name)).collect(),
             labels: spec.labels.clone(),
             protocol: spec.protocol.as_str().to_owned(),
             public: spec.public,
@@ -97,7 +97,7 @@ impl From<&ServiceSpec> for record::Spec {
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
             xds: spec.xds,
-            extensions: Extensions::of(spec, &[ServiceSpec::FIELDS_OF_3A0BC0AE, DEPLOY_FIELDS].concat())
+            extensions: Extensions::of(spec, &[ServiceSpec::FIELDS_OF_3A0BC0AE, CONTROL_FIELDS].concat())
                 .into_text(),
             app_protocol: spec.app_protocol.map(|protocol| protocol.as_str().to_owned()).unwrap_or_default(),
             bundle: spec

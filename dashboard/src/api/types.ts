@@ -2837,6 +2837,8 @@ export type SecretView = {
   set_ms: number;
   /** The services that use it: `app/service`. */
   used_by: string[];
+  /** Present if it is a variable of its app: the services that get it. Empty: all but the databases. */
+  variable_for?: string[] | null;
   /** Counts up from 1 with each new value. */
   version: number;
 };
@@ -2858,6 +2860,8 @@ export type ServiceSpec = {
   allow?: AllowRule[];
   /** What the main port speaks, if `protocol` is `tcp`. */
   app_protocol?: AppProtocol | null;
+  /** The app's variables that it gets: secrets, which override its other variables of the same names. Control fills this in. */
+  app_variables?: SecretName[];
   /** How its volumes are backed up. Control asks hosts to do it; it is not part of what runs. */
   backup?: BackupSpec;
   /** How requests divide among its instances. A change replaces no instance. */
@@ -3483,6 +3487,25 @@ export type UsageView = {
 export type ValueMatch = boolean | string;
 
 export type VariableTemplate = string;
+
+/** Changes to the variables of an app, which are made together or not at all. */
+export type VariablesRequest = {
+  /** Whether the app is deployed with them now. Without that, its next deploy applies them. */
+  deploy?: boolean;
+  /** The services that get those of `set`. Empty: all but the databases. Absent: as before. */
+  services?: string[] | null;
+  /** The values by the variables' names. */
+  set?: Record<string, string>;
+  /** The names of the variables to remove. */
+  unset?: string[];
+};
+
+/** The variables of an app after a change. */
+export type VariablesResponse = {
+  /** The deploy that applies them. Absent if none was asked for, or if the app does not exist yet. */
+  deploy?: Accepted | null;
+  variables: SecretView[];
+};
 
 /** Where a problem is, and what to do. */
 export type Verdict = {

@@ -4,6 +4,7 @@
   import { specsOf } from "../apps/spec";
   import Started from "../deploys/Started.svelte";
   import Loaded from "../ui/Loaded.svelte";
+  import AppVariables from "./AppVariables.svelte";
   import Secrets from "./Secrets.svelte";
   import Variables from "./Variables.svelte";
 
@@ -15,6 +16,7 @@
 </script>
 
 <Started {accepted} />
+<AppVariables {app} {ondeploy} />
 <Loaded {resource}>
   {#each specsOf(resource.data) as [service, spec] (service)}
     {#if spec.run.length || spec.image}<Variables {app} {service} {spec} {ondeploy} />{/if}

@@ -10,7 +10,7 @@
 
   const KINDS = { text: "Text", secret: "Secret", "secret-file": "Secret as a file", template: "Template" };
   const EFFECT =
-    "This deploys a new revision. The next `atoll deploy` replaces the edit, so make it in `atoll.toml` too.";
+    "This deploys a new revision. The next `atoll deploy` replaces the edit, so make it in `atoll.toml` too, or set an app variable.";
   const BLANK: Variable = { name: "", kind: "text", value: "" };
 
   interface Props {

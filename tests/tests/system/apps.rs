@@ -36,3 +36,4 @@ pub(crate) mod stock_images;
 pub(crate) mod templates;
 mod under_load;
 mod undone_deploys;
+mod variables;

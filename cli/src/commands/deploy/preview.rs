@@ -1,6 +1,8 @@
 //! `atoll deploy --preview`
 
+use crate::api::Api;
 use crate::args::DeployArgs;
+use crate::commands::env;
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::deploys::AcceptedDeploy;
@@ -22,6 +24,21 @@ pub(super) fn parameters(manifest: &mut Manifest, args: &DeployArgs) -> Outcome<
     })?;
     out::note(&format!("preview {}, removed after {ttl} without a deploy", manifest.app));
     Ok(parameters)
+}
+
+/// Names the real app's variables that its preview lacks. A token for previews may not be allowed to list them.
+pub(super) async fn note_missing_variables(api: &Api, real_app: &str, preview: &str) {
+    let mut missing = env::names(api, real_app).await.unwrap_or_default();
+    if !missing.is_empty() {
+        let own = env::names(api, preview).await.unwrap_or_default();
+        missing.retain(|name| !own.contains(name));
+    }
+    if !missing.is_empty() {
+        out::note(&out::harmless(&format!(
+            "warning: the preview does not get {} of {real_app}; `atoll env set --app {preview}` sets its own",
+            missing.join(", ")
+        )));
+    }
 }
 
 /// Says which backups the preview gets, and what happens before it is served.

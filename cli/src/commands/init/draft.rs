@@ -133,6 +133,12 @@ impl Draft {
         databases
     }
 
+    pub(in crate::commands) fn required_variables(&self) -> Vec<detect::RequiredVariable> {
+        let all = self.project.services.iter().flat_map(|service| &service.program.required_variables);
+        let mut names = BTreeSet::new();
+        all.filter(|variable| names.insert(&variable.name)).cloned().collect()
+    }
+
     /// Writes the manifest with these databases, and the files that it needs. Returns a summary for `-o json`.
     pub(in crate::commands) async fn save(
         mut self,
@@ -224,7 +230,7 @@ impl Draft {
             notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
         }
         if self.folder.join(".env").is_file() {
-            let what = "note: .env is not uploaded, unless it is committed and the app has a build: put its values under `[env]` or, for the build, `build.args`, or make them secrets with `atoll secrets import .env --app APP`";
+            let what = "note: .env is not uploaded, unless it is committed and the app has a build: set its values with `atoll env import .env` or, for the build, under `build.args`";
             notes.push(what.to_owned());
         }
         let has_volume = self.project.services.iter().any(|service| service.program.has_volume);

@@ -35,7 +35,9 @@ pub(super) async fn run(
     }
     let mut unused = secrets.iter().filter(|secret| secret.used_by.is_empty()).peekable();
     if unused.peek().is_some() {
-        out::note("no service uses these yet: write under `[env]` in atoll.toml");
+        out::note(
+            "no service uses these yet: import them with `atoll env import`, or write under `[env]` in atoll.toml",
+        );
     }
     for name in unused.map(|secret| out::harmless(&secret.name)) {
         out::note(&format!("  {} = {{ secret = \"{name}\" }}", name.replace('.', "_")));
@@ -47,7 +49,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn read(file: &Path) -> Outcome<BTreeMap<SecretName, String>> {
+pub(in crate::commands) fn read(file: &Path) -> Outcome<BTreeMap<SecretName, String>> {
     let (shown, content) = match file == Path::new("-") {
         true => ("stdin".to_owned(), text::read(std::io::stdin().lock(), FILE_BYTES_MAX)),
         false => (out::harmless(&file.display().to_string()), text::read_file(file, FILE_BYTES_MAX)),

@@ -34,7 +34,7 @@ fn value_of(new: NewSecret) -> Result<Vec<u8>, Problem> {
     }
 }
 
-fn view(secret: Secret, users: &UsedBy) -> SecretView {
+pub(super) fn view(secret: Secret, users: &UsedBy) -> SecretView {
     SecretView {
         name: secret.name.to_string(),
         app: secret.app.as_ref().map(ToString::to_string),
@@ -42,6 +42,7 @@ fn view(secret: Secret, users: &UsedBy) -> SecretView {
         set_ms: secret.set_ms,
         used_by: users.names(&secret),
         apps_to_restart: users.apps_to_restart(&secret).iter().map(ToString::to_string).collect(),
+        variable_for: secret.variable_for.map(|services| services.into_iter().map(String::from).collect()),
         by: secret.by,
     }
 }
@@ -67,7 +68,7 @@ fn named(name: &str) -> Result<SecretName, Problem> {
 }
 
 /// Parses a body with values. What is wrong is not repeated, since errors are logged.
-fn decode<T: DeserializeOwned>(request: &ChangeRequest, example: &str) -> Result<T, Problem> {
+pub(super) fn decode<T: DeserializeOwned>(request: &ChangeRequest, example: &str) -> Result<T, Problem> {
     serde_json::from_slice(&request.body).map_err(|error| {
         let at = error.column();
         Problem::invalid("body", format!("it must be like {example}, and is not at character {at}"))
@@ -238,7 +239,7 @@ impl From<SecretRefusal> for Problem {
     fn from(refusal: SecretRefusal) -> Self {
         let text = refusal.to_string();
         match refusal {
-            SecretRefusal::None(_) => Self::not_found(text),
+            SecretRefusal::None(_) | SecretRefusal::NoVariable(_) => Self::not_found(text),
             SecretRefusal::TooLong(..) | SecretRefusal::NotText(..) | SecretRefusal::NotForEdges { .. } => {
                 Self::invalid("value", text)
             }

@@ -32,6 +32,13 @@ const SECRET_WORDS: [&str; 15] = [
 pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -> String {
     let described = |field: &&str| match *field {
         "env" => format!("env {}", variables(old, new)),
+        "app variables" => {
+            let (old, new) =
+                (BTreeSet::from_iter(&old.app_variables), BTreeSet::from_iter(&new.app_variables));
+            let added = new.difference(&old).map(|name| format!("{name} added"));
+            let changes = added.chain(old.difference(&new).map(|name| format!("{name} removed")));
+            format!("app variables {}", Vec::from_iter(changes).join(", "))
+        }
         "labels" => format!("labels {}", entries(&old.labels, &new.labels)),
         "image" => format!("image {} -> {}", image(old), image(new)),
         "run" => format!("run {} -> {}", command(&old.run), command(&new.run)),

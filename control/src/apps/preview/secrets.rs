@@ -136,6 +136,7 @@ mod tests {
                     sealed: String::new(),
                     is_text: true,
                     is_generated: false,
+                    variable_for: None,
                     outlived_app: false,
                     set_ms: 0,
                     by: String::new(),

@@ -1,20 +1,24 @@
 //! The records of placements: they tell a host what to run.
 
-use super::target_of;
+use super::{domains_now, target_of};
+use crate::apps::Context;
+use crate::config::https_url;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_model::build::BuildOrder;
-use atoll_model::{CallTarget, Kind, ServiceSpec};
+use atoll_model::{CallTarget, ClusterName, Kind, ServiceSpec};
 use atoll_wire::record::{self, placement::VolumesOrigin};
 use std::borrow::Cow;
 
 /// Stores a placement and publishes it to its host.
 pub(crate) fn place(
     change: &mut Change<'_>,
+    context: &Context,
     placement: &Placement,
     spec: &ServiceSpec,
 ) -> Result<(), StoreError> {
     let mut body = placement_body(change, placement, spec);
+    add_url(change, context, placement, &mut body);
     body.set_state(wire_state(placement.state));
     change.put(placement)?;
     change.desire(Kind::PLACEMENT, placement.region.as_str(), &placement.record_key(), &body);
@@ -74,6 +78,16 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
     }
 }
 
+/// Sets `ATOLL_URL`, unless the service has a variable of that name.
+fn add_url(change: &Change<'_>, context: &Context, placement: &Placement, body: &mut record::Placement) {
+    const VARIABLE: &str = "ATOLL_URL";
+    let Some(spec) = body.spec.as_mut().filter(|spec| !spec.secrets.contains_key(VARIABLE)) else { return };
+    let ClusterName { org, app, service } = &placement.cluster;
+    let own = spec.public.then(|| domains_now(change, context, org, app).remove(service)).flatten();
+    let domain = own.unwrap_or_else(|| format!("{app}.{}", context.zone));
+    spec.env.entry(VARIABLE.to_owned()).or_insert_with(|| https_url(&domain, context.https_port));
+}
+
 /// A shared volume's only writer may keep its data by hostname, as an owner does. Hosts don't know the instance counts.
 fn with_hostname<'a>(placement: &Placement, spec: &'a ServiceSpec) -> Cow<'a, ServiceSpec> {
     let mut result = Cow::Borrowed(spec);
@@ -86,12 +100,17 @@ fn with_hostname<'a>(placement: &Placement, spec: &'a ServiceSpec) -> Cow<'a, Se
 /// Publishes a job to its host.
 pub(crate) fn place_job(
     change: &mut Change<'_>,
+    context: &Context,
     job: &Placement,
     spec: &ServiceSpec,
     build: Option<&BuildOrder>,
 ) {
     let build = build.and_then(|order| serde_json::to_string(order).ok()).unwrap_or_default();
-    let body = record::Placement { build, ..placement_body(change, job, spec) };
+    let mut body = record::Placement { build, ..placement_body(change, job, spec) };
+    // A build's result is reused for the same inputs, of which the URL is none.
+    if body.build.is_empty() {
+        add_url(change, context, job, &mut body);
+    }
     change.desire(Kind::JOB, job.region.as_str(), &job.record_key(), &body);
 }
 

@@ -2,6 +2,7 @@
 
 use super::RollbackPlan;
 use crate::apps::rejection::DeployRejection;
+use crate::apps::variables;
 use crate::apps::{records, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
@@ -35,6 +36,16 @@ pub(super) fn check(
                 "revision {} of {name} has no network identity: its callers come from 127.0.0.1 again, which many \
                  servers trust, and its hostname changes",
                 revision.number
+            ));
+        }
+        let present =
+            variables::names_for(&variables::of_app(change, org, &plan.app.app), name, &revision.spec);
+        let earlier = BTreeSet::from_iter(&revision.spec.app_variables);
+        let changed = &earlier ^ &BTreeSet::from_iter(&present);
+        if !changed.is_empty() {
+            warnings.push(format!(
+                "{name} runs without the changes of `atoll env` to {} until the next deploy",
+                Vec::from_iter(changed.into_iter().map(SecretName::as_str)).join(", ")
             ));
         }
         let has_migrated = |other: &Revision| {

@@ -2,11 +2,27 @@
 
 use super::Faults;
 use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_file_name};
-use atoll_model::{ServiceName, ServiceSpec};
+use atoll_model::{SecretName, ServiceName, ServiceSpec, VariableTemplate};
 
 pub(super) fn check(service: &ServiceName, spec: &ServiceSpec, faults: &mut Faults) {
     for variable in spec.secrets.keys().filter(|variable| !is_file_name(variable)) {
         faults.add(format!("services.{service}.secrets.{}", variable.escape_debug()), ENVIRONMENT_NAME_RULE);
+    }
+    for name in spec.app_variables.iter().map(SecretName::as_str) {
+        let in_template = |template: &VariableTemplate| template.variables().any(|used| used == name);
+        let use_of_it = if spec.secrets.get(name).is_some_and(|used| used.file) {
+            "it gets that as a file"
+        } else if spec.has_in_command(name) {
+            "a command has it, and everybody on the host can read command lines"
+        } else if spec.templates.values().any(in_template) {
+            "another variable refers to it"
+        } else {
+            continue;
+        };
+        let message = format!(
+            "the app's variable {name} can't override that of `{service}`: {use_of_it}. Set it only in the manifest"
+        );
+        faults.add(format!("services.{service}.app_variables"), message);
     }
     let is_not_plain = |name: &&str| spec.secrets.contains_key(*name) || spec.templates.contains_key(*name);
     for (variable, template) in &spec.templates {

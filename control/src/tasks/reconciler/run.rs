@@ -628,7 +628,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
                 restart,
                 volumes,
             };
-            records::place(change, &placement, &stored.spec)?;
+            records::place(change, context, &placement, &stored.spec)?;
             apps::volumes::keep_growth(change, &placement)?;
             // Its predecessor may have been removed together with lost volumes.
             records::review_undone_rules(change, context, &placement.cluster)

@@ -499,6 +499,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
 pub static INHERITED: &[ServiceKey] = service_keys! {
     "folder" { restarts: fields!(working_dir), }
     "program" { restarts: fields!(program), }
+    "app variables" { restarts: fields!(app_variables), }
     "compose inputs" { adjusts: fields!(compose_inputs), }
     "allow" { adjusts: fields!(allow), }
     "tcp" { adjusts: fields!(listeners => |spec| spec.listeners.iter().filter(|one| !one.udp).collect::<Vec<_>>()), }

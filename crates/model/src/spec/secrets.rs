@@ -1,6 +1,6 @@
 //! The secrets that a service names. Every other list of them is a selection from the one in this file.
 
-use super::ServiceSpec;
+use super::{CheckKind, ServiceSpec};
 use crate::names::SecretName;
 use crate::template::VariableTemplate;
 
@@ -37,6 +37,7 @@ macro_rules! references {
         let tls = tls.flat_map(|tls| tls.ca.$iter().chain(tls.cert.$iter()).chain(tls.key.$iter()));
         let collector = $spec.telemetry.$iter().flat_map(|telemetry| &$($mutable)? telemetry.headers);
         variables
+            .chain($spec.app_variables.$iter().map(|name| (SecretField::Variable, name)))
             .chain(templates.map(|name| (SecretField::Variable, name)))
             .chain(registry.map(|name| (SecretField::Registry, name)))
             .chain(egress.map(|name| (SecretField::Egress, name)))
@@ -74,6 +75,29 @@ impl ServiceSpec {
 
     fn secrets_in(&self, selects: fn(SecretField) -> bool) -> impl Iterator<Item = &SecretName> {
         self.secret_references().filter_map(move |(field, name)| selects(field).then_some(name))
+    }
+
+    /// Whether a variable of the app overrides this one.
+    #[must_use]
+    pub fn has_app_variable(&self, variable: &str) -> bool {
+        self.app_variables.iter().any(|name| name.as_str() == variable)
+    }
+
+    /// Whether one of its commands has `$NAME` or `${NAME}`.
+    #[must_use]
+    pub fn has_in_command(&self, variable: &str) -> bool {
+        let checks = self.checks.iter().flat_map(|check| match &check.kind {
+            CheckKind::Exec { run } => run.as_slice(),
+            _ => &[],
+        });
+        let commands = self.run.iter().chain(&self.release_command).chain(&self.scrub_command);
+        let commands = commands.chain(&self.backup.before).chain(checks).chain(self.container.texts());
+        let mut words = commands.chain(self.scaling.queue.iter().flat_map(|queue| &queue.length));
+        let names_it = |text: &str| {
+            let is_end = |char: char| !char.is_ascii_alphanumeric() && char != '_';
+            text.trim_start_matches('{').split(is_end).next() == Some(variable)
+        };
+        words.any(|word| word.split("$$").any(|part| part.split('$').skip(1).any(names_it)))
     }
 
     /// Whether the variable's value contains a secret, so that no command line may have it.

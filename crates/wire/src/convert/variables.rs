@@ -20,7 +20,14 @@ pub(super) fn encode(spec: &ServiceSpec) -> BTreeMap<String, record::SecretUse> 
         let (secret, template) = (NO_NAME.to_owned(), template.to_string());
         (variable.clone(), record::SecretUse { secret, file: false, template })
     });
-    secrets.chain(templates).collect()
+    let of_app = spec.app_variables.iter().map(|name| {
+        (
+            name.to_string(),
+            record::SecretUse { secret: name.to_string(), file: false, template: String::new() },
+        )
+    });
+    // The last entry of a name counts.
+    secrets.chain(templates).chain(of_app).collect()
 }
 
 pub(super) fn decode(variables: BTreeMap<String, record::SecretUse>) -> Result<Variables, SpecError> {

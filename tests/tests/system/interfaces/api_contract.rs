@@ -274,6 +274,7 @@ fn known_calls(platform: &Platform) -> Value {
         "PUT /v1/secrets/{name}": [{ "path": { "name": "DB_URL" }, "json": { "value": "x" } }],
         "PATCH /v1/secrets": [{ "json": { "values": { "A": "x" } } }],
         "GET /v1/apps/{app}/secrets": shop,
+        "PATCH /v1/apps/{app}/variables": [{ "path": { "app": "later" }, "json": { "set": { "A": "x" } } }],
         "PATCH /v1/apps/{app}/secrets": [{ "path": { "app": "shop" }, "json": { "values": { "A": "x" } } }],
         "PUT /v1/apps/{app}/secrets/{name}": [{ "path": { "app": "shop", "name": "A" }, "json": { "value": "x" } }],
         "DELETE /v1/apps/{app}/secrets/{name}":

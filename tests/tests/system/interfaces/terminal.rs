@@ -140,7 +140,7 @@ fn the_folder_or_a_flag_names_the_app(platform: &Platform) {
     let run = |line: &str| atoll.run_in(&folder, &Vec::from_iter(line.split(' ')));
     assert_eq!(run("instances --json").expect_code(0).json()[0]["app"], "shop", "a script gets all apps");
     assert_eq!(run("ssh -a shop -- printenv ATOLL_SERVICE").expect_code(0).stdout, "web\n");
-    assert!(run("env").expect_code(2).stderr.contains("atoll secrets set"));
+    assert!(run("config").expect_code(2).stderr.contains("atoll env"));
 }
 
 fn names_are_completed(platform: &Platform) {

@@ -1,7 +1,8 @@
 //! What the store keeps of the secrets of organizations and apps.
 
-use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, SecretName};
+use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, SecretName, ServiceName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A value that services get, and that nobody reads back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,9 @@ pub(crate) struct Secret {
     /// Whether it was kept for the data of a deleted app. No preview of that name gets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outlived_app: bool,
+    /// Set if it is a variable of its app: the services that get it. Empty: all but the databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variable_for: Option<BTreeSet<ServiceName>>,
     /// When it was set, ms since 1970.
     pub set_ms: u64,
     /// The name of the token that set it.

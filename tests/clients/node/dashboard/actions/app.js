@@ -105,6 +105,16 @@ module.exports = ({ app, page, lesser, button, card, confirm, dialog, inspect, l
       await see("No secrets");
     },
 
+    async "an app variable reaches the program, and is unset"() {
+      await confirm("Set variable", page, { Name: "KEY", Value: "hunter3" });
+      await deployed();
+      assert.equal(await variable("KEY"), "hunter3");
+      await confirm("Unset", row("App variables", "KEY"));
+      await deployed();
+      assert.equal(await variable("KEY"), "unset");
+      assert.doesNotMatch(await page.content(), /hunter/);
+    },
+
     async "an edit that breaks the program is shown as failed"() {
       await confirm("Add variable", card("Variables of web"), { Name: "BROKEN", Value: "1" });
       await deployed("rolled-back|failed");

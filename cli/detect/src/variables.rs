@@ -1,0 +1,194 @@
+//! The variables that a repository asks for, in Heroku's `app.json` or in an example of its `.env`.
+
+use crate::folder::Folder;
+use crate::program::{Program, RequiredVariable};
+use atoll_model::variable::app_variable_name;
+use serde_json::Value;
+
+const EXAMPLES: &[&str] = &[".env.example", ".env.sample", ".env.template", ".example.env", ".env.dist"];
+/// Words before `SECRET` in the name of a key that the app itself issues. `STRIPE_SECRET_KEY` is somebody else's.
+const OWN_KEY_PREFIXES: &[&str] = &[
+    "APP", "AUTH", "BETTER", "COOKIE", "CSRF", "DJANGO", "FLASK", "JWT", "NEXTAUTH", "PAYLOAD", "REFRESH",
+    "SESSION", "TOKEN",
+];
+/// Variables for the app's own URL.
+const URL_NAMES: &[&str] = &[
+    "APP_URL",
+    "BASE_URL",
+    "BETTER_AUTH_URL",
+    "NEXTAUTH_URL",
+    "ORIGIN",
+    "PUBLIC_URL",
+    "SITE_ROOT",
+    "SITE_URL",
+];
+/// The variables that `atoll add` sets.
+const DATABASE_NAMES: &[&str] = &["DATABASE_URL", "REDIS_URL"];
+/// The length of the keys of Heroku's generator `secret`.
+const KEY_LENGTH: u8 = 64;
+const VARIABLES_MAX: usize = 200;
+const NOTED_MAX: usize = 12;
+const DESCRIPTION_CHARS_MAX: usize = 160;
+
+#[derive(Debug, Default)]
+struct Declaration {
+    name: String,
+    description: String,
+    value: String,
+    /// Whether the value is meant for production. That of an example is for a developer's machine.
+    is_default: bool,
+    is_generated: bool,
+    is_required: bool,
+}
+
+/// Adds the keys, URLs and defaults to a program, and lists what is left for the user.
+pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
+    let manifest = folder.read_json("app.json").map(|json| ("app.json", of_app_json(&json)));
+    let example = folder.first(EXAMPLES).and_then(|file| Some((file, of_example(&folder.read(file)?))));
+    for (source, declarations) in manifest.into_iter().chain(example).filter(|_| program.site.is_none()) {
+        let mut optional = Vec::new();
+        for declared in declarations.into_iter().take(VARIABLES_MAX) {
+            let Ok(name) = app_variable_name(&declared.name) else { continue };
+            let is_known = program.env.contains_key(&declared.name)
+                || program.secrets.contains_key(&declared.name)
+                || program.required_variables.iter().any(|known| known.name == name)
+                || (DATABASE_NAMES.contains(&name.as_str()) && !program.databases.is_empty());
+            if is_known {
+                continue;
+            }
+            if declared.is_generated || is_own_key(&declared.name) {
+                program.secrets.insert(declared.name, KEY_LENGTH);
+            } else if is_own_url(&declared) {
+                program.env.insert(declared.name, "${var:ATOLL_URL}".to_owned());
+            } else if declared.is_default {
+                let value = declared.value.replace("${secret:", "$${secret:").replace("${var:", "$${var:");
+                program.env.insert(declared.name, value);
+            } else if declared.is_required {
+                let description = declared.description.chars().take(DESCRIPTION_CHARS_MAX).collect();
+                program.required_variables.push(RequiredVariable { name, source, description });
+            } else {
+                optional.push(declared.name);
+            }
+        }
+        program.notes.extend(optional_note(source, &optional));
+    }
+}
+
+fn optional_note(source: &str, names: &[String]) -> Option<String> {
+    let more = names.len().saturating_sub(NOTED_MAX);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let shown = names.chunks(NOTED_MAX).next()?.join(", ");
+    Some(format!(
+        "note: {source} also names {shown}{more}: set those that the app needs with `atoll env set`"
+    ))
+}
+
+fn is_own_key(name: &str) -> bool {
+    let prefix = ["SECRET", "SECRET_KEY", "SECRET_KEY_BASE"].iter().find_map(|end| name.strip_suffix(end));
+    prefix.is_some_and(|prefix| prefix.split_terminator('_').all(|word| OWN_KEY_PREFIXES.contains(&word)))
+}
+
+/// A value with a path, or of another host, may be a prefix of the app's routes or the URL of an API.
+fn is_own_url(declared: &Declaration) -> bool {
+    let is_placeholder = |url: &str| {
+        !url.trim_end_matches('/').contains('/')
+            && ["localhost", "127.0.0.1", "0.0.0.0", "example.", "herokuapp."]
+                .iter()
+                .any(|host| url.contains(host))
+    };
+    let is_open =
+        declared.value.split_once("://").map_or(declared.value.is_empty(), |(_, url)| is_placeholder(url));
+    URL_NAMES.contains(&declared.name.as_str()) && is_open
+}
+
+fn of_app_json(json: &Value) -> Vec<Declaration> {
+    let declaration = |(name, entry): (&String, &Value)| {
+        let value = match if entry.is_object() { &entry["value"] } else { entry } {
+            Value::String(text) => text.clone(),
+            Value::Null => String::new(),
+            other => other.to_string(),
+        };
+        Declaration {
+            name: name.clone(),
+            description: entry["description"].as_str().unwrap_or_default().to_owned(),
+            is_default: !value.is_empty(),
+            value,
+            is_generated: entry["generator"] == "secret",
+            is_required: entry["required"] != false,
+        }
+    };
+    json["env"].as_object().into_iter().flatten().map(declaration).collect()
+}
+
+/// A variable of an example is required if its comment says so.
+fn of_example(text: &str) -> Vec<Declaration> {
+    let (mut declarations, mut comments) = (Vec::new(), Vec::new());
+    for line in text.lines().map(str::trim) {
+        if let Some(comment) = line.strip_prefix('#') {
+            comments.push(comment.trim_start_matches(['#', ' ']));
+            continue;
+        }
+        if let Some((name, rest)) = line.trim_start_matches("export ").split_once('=') {
+            let (value, comment) = rest.split_once(" #").unwrap_or((rest, ""));
+            comments.push(comment.trim());
+            let description = comments.join(" ").trim().to_owned();
+            let says = |words: &str| description.to_lowercase().contains(words);
+            let is_conditional =
+                ["optional", "not required", "required if", "required when", "required for", "only"]
+                    .into_iter()
+                    .any(says);
+            declarations.push(Declaration {
+                name: name.trim().to_owned(),
+                value: value.trim().trim_matches(['"', '\'']).to_owned(),
+                is_required: says("required") && !is_conditional,
+                description,
+                ..Declaration::default()
+            });
+        }
+        comments.clear();
+    }
+    declarations
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    const SERVER: (&str, &str) = ("Procfile", "web: ./server");
+
+    #[test]
+    fn app_json_gives_keys_defaults_and_questions() {
+        let json = r#"{"env": {"SALT": {"generator": "secret"}, "WORKERS": {"value": 2}, "MODE": "a${var:b}", "PORT": "1",
+            "SITE_URL": {"value": "https://NAME.herokuapp.com"}, "MAIL_KEY": {"description": "From the provider"},
+            "THEME": {"required": false}, "a b": "c"}}"#;
+        check(&[(
+            &[SERVER, ("app.json", json)],
+            &[
+                "salt = { generate = true, length = 64 }",
+                "WORKERS = \"2\"",
+                "MODE = \"a$${var:b}\"",
+                "SITE_URL = \"${var:ATOLL_URL}\"",
+                "requires MAIL_KEY: From the provider",
+                "app.json also names THEME:",
+                "!PORT =",
+            ],
+        )]);
+    }
+
+    #[test]
+    fn no_value_of_an_example_is_used() {
+        let example = "DEBUG=true\r\nJWT_SECRET=changeme\nexport APP_URL=\"http://localhost:3000/\"\n\
+            BASE_URL=http://localhost/api\n# Required: your key\nSTRIPE_SECRET_KEY=\n\nSMTP_HOST= # required if you send mail\n";
+        check(&[(
+            &[SERVER, (".env.example", example)],
+            &[
+                "jwt-secret = { generate = true",
+                "APP_URL = \"${var:ATOLL_URL}\"",
+                "requires STRIPE_SECRET_KEY: Required: your key",
+                "also names DEBUG, BASE_URL, SMTP_HOST:",
+                "!changeme",
+                "!stripe-secret-key",
+            ],
+        )]);
+    }
+}

@@ -1,0 +1,66 @@
+//! The variables of an app. The list of its secrets shows them, and no answer contains a value.
+
+use super::secrets::{decode, view};
+use crate::api::app_filter::app_name;
+use crate::api::changes::{ChangeRequest, change};
+use crate::api::{Api, Problem};
+use crate::apps::secret_users::UsedBy;
+use crate::apps::variables::{self, VariableEdit};
+use atoll_api_types::secrets::{VariablesRequest, VariablesResponse};
+use atoll_model::variable::app_variable_name;
+use atoll_model::{NameError, SecretName, ServiceName};
+use axum::extract::{Path, State};
+use axum::response::Response;
+use http::StatusCode;
+
+/// Sets and unsets variables that outlast an app's deploys; the app need not exist yet
+#[utoipa::path(patch, path = "/v1/apps/{app}/variables",
+    params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)), request_body = VariablesRequest,
+    responses((status = 200, body = VariablesResponse), (status = 404, body = Problem), (status = 409, body = Problem),
+        (status = 422, body = Problem)))]
+pub(in crate::api) async fn edit(
+    State(api): State<Api>,
+    Path(app): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let (app, caller, context) = (app_name(&app)?, request.caller.clone(), api.context());
+    let body: VariablesRequest = decode(&request, r#"{"set": {"NAME": "…"}, "unset": ["NAME"]}"#)?;
+    let (deploys, edit, metrics) = (body.deploy, checked(body)?, api.metrics.clone());
+    change(&api, request.with_secret(), move |change| {
+        variables::edit(change, &context, &caller, &app, &edit)?;
+        let started =
+            if deploys { variables::redeploy(change, &context, &caller, &app, &edit)? } else { None };
+        metrics.deploys.inc_by(u64::from(started.is_some()));
+        edit.set.keys().for_each(|name| caller.asked.note(&format!("set {name}")));
+        edit.unset.iter().for_each(|name| caller.asked.note(&format!("unset {name}")));
+        let users = UsedBy::read(change, &caller.org);
+        let stored = variables::of_app(change, &caller.org, &app).into_iter();
+        let variables = stored.map(|secret| view(secret, &users)).collect();
+        Ok((StatusCode::OK, VariablesResponse { variables, deploy: started.map(Into::into) }))
+    })
+    .await
+}
+
+fn checked(VariablesRequest { set, unset, services, .. }: VariablesRequest) -> Result<VariableEdit, Problem> {
+    let name = |field: &str, text: &str| -> Result<SecretName, Problem> {
+        app_variable_name(text).map_err(|why| Problem::invalid(field, why))
+    };
+    let mut edit = VariableEdit::default();
+    for (text, value) in set {
+        let name = name("set", &text)?;
+        if value.contains('\0') {
+            return Err(Problem::invalid("set", format!("the value of {name} has a NUL character")));
+        }
+        edit.set.insert(name, value.into_bytes());
+    }
+    edit.unset = unset.iter().map(|text| name("unset", text)).collect::<Result<_, _>>()?;
+    if let Some(both) = edit.unset.iter().find(|name| edit.set.contains_key(*name)) {
+        return Err(Problem::invalid("unset", format!("{both} is in `set` too")));
+    }
+    let service = |text: &String| {
+        text.parse::<ServiceName>()
+            .map_err(|error: NameError| Problem::invalid("services", error.to_string()))
+    };
+    edit.services = services.map(|names| names.iter().map(service).collect()).transpose()?;
+    Ok(edit)
+}
