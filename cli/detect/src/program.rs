@@ -3,7 +3,6 @@
 use crate::folder::join;
 use atoll_import::{PROGRAM_FILES, in_folder, literal};
 use atoll_manifest::Build;
-use atoll_model::SecretName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -56,7 +55,7 @@ pub struct Program {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequiredVariable {
     /// A valid name for a variable of the app.
-    pub name: SecretName,
+    pub name: String,
     /// The file that requires it.
     pub source: &'static str,
     /// What that file says about it.

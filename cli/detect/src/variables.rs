@@ -2,7 +2,7 @@
 
 use crate::folder::Folder;
 use crate::program::{Program, RequiredVariable};
-use atoll_model::variable::app_variable_name;
+use atoll_model::variable::secret_of_variable;
 use serde_json::Value;
 
 const EXAMPLES: &[&str] = &[".env.example", ".env.sample", ".env.template", ".example.env", ".env.dist"];
@@ -48,8 +48,9 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
     for (source, declarations) in manifest.into_iter().chain(example).filter(|_| program.site.is_none()) {
         let mut optional = Vec::new();
         for declared in declarations.into_iter().take(VARIABLES_MAX) {
-            let Ok(name) = app_variable_name(&declared.name) else { continue };
-            let is_known = program.env.contains_key(&declared.name)
+            let name = declared.name.clone();
+            let is_known = secret_of_variable(&name).is_err()
+                || program.env.contains_key(&declared.name)
                 || program.secrets.contains_key(&declared.name)
                 || program.required_variables.iter().any(|known| known.name == name)
                 || (DATABASE_NAMES.contains(&name.as_str()) && !program.databases.is_empty());

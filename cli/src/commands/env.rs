@@ -1,5 +1,6 @@
 //! `atoll env`
 
+use super::init::FILE;
 use super::rollout::wait_to_the_end;
 use super::secrets::{read_dotenv, read_text};
 use super::support::{busy_fix, named_or_here};
@@ -9,18 +10,21 @@ use crate::args::{EnvArgs, EnvCommand, EnvRolloutArgs, EnvScopeArgs, Global};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::secrets::SecretView;
-use atoll_model::SecretName;
-use atoll_model::variable::app_variable_name;
+use atoll_model::variable::secret_of_variable;
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::Path;
 
-const COLUMNS: [Column; 4] =
-    [Column("NAME", "name"), Column("USED BY", "used_by"), Column("AGE", "set_ms"), Column("SET BY", "by")];
+const COLUMNS: [Column; 4] = [
+    Column("NAME", "variable"),
+    Column("USED BY", "used_by"),
+    Column("AGE", "set_ms"),
+    Column("SET BY", "by"),
+];
 
-pub(super) type Variables = BTreeMap<SecretName, String>;
+pub(super) type Variables = BTreeMap<String, String>;
 
 pub(super) async fn run(args: EnvArgs, global: &Global) -> Outcome {
     let app = named_or_here(global.app.clone())?;
@@ -30,7 +34,14 @@ pub(super) async fn run(args: EnvArgs, global: &Global) -> Outcome {
         Some(EnvCommand::Set { variables, scope, rollout }) => {
             (to_set(from_arguments(&variables).await?, scope), rollout)
         }
-        Some(EnvCommand::Import { file, scope, rollout }) => (to_set(from_file(&file)?, scope), rollout),
+        Some(EnvCommand::Import { file, scope, rollout }) => {
+            if let Some(path) = path_in_project(&file).filter(|_| Path::new(FILE).exists()) {
+                out::note(&out::harmless(&format!(
+                    "warning: a deploy may upload {path} with the app's files: move it away, or list it in .atollignore"
+                )));
+            }
+            (to_set(from_file(&file)?, scope), rollout)
+        }
         Some(EnvCommand::Unset { names, rollout }) => {
             let names = names.iter().map(|name| checked(name)).collect::<Outcome<Vec<_>>>()?;
             (json!({ "unset": names }), rollout)
@@ -39,8 +50,8 @@ pub(super) async fn run(args: EnvArgs, global: &Global) -> Outcome {
     apply(&app, edit, rollout, global).await
 }
 
-fn checked(name: &str) -> Outcome<SecretName> {
-    app_variable_name(name).map_err(Failure::usage)
+fn checked(name: &str) -> Outcome<String> {
+    secret_of_variable(name).map(|_| name.to_owned()).map_err(Failure::usage)
 }
 
 /// Reads `NAME=VALUE`. The value of a bare `NAME` comes from the terminal or from stdin.
@@ -70,18 +81,24 @@ pub(super) async fn from_arguments(arguments: &[String]) -> Outcome<Variables> {
 
 /// Reads a dotenv file. One for development often has `PORT`, which is no reason to refuse it.
 pub(super) fn from_file(file: &Path) -> Outcome<Variables> {
-    let mut values = read_dotenv(file)?;
+    let mut values =
+        Variables::from_iter(read_dotenv(file)?.into_iter().map(|(name, value)| (name.to_string(), value)));
     values.retain(|name, _| {
-        app_variable_name(name.as_str())
-            .inspect_err(|why| out::note(&format!("{name} is skipped: {why}")))
-            .is_ok()
+        secret_of_variable(name).inspect_err(|why| out::note(&format!("{name} is skipped: {why}"))).is_ok()
     });
     Ok(values)
 }
 
+/// The path of a dotenv file in the current folder, if a deploy from there may upload it.
+pub(super) fn path_in_project(file: &Path) -> Option<String> {
+    let (file, folder) = (file.canonicalize().ok()?, Path::new(".").canonicalize().ok()?);
+    let path = file.strip_prefix(folder).ok().filter(|path| *path != Path::new(".env"))?;
+    Some(Vec::from_iter(path.iter().map(|part| part.to_string_lossy())).join("/"))
+}
+
 async fn list(app: &str, global: &Global) -> Outcome {
     let mut rows = api(global)?.list(&secrets_path(app)).await?;
-    rows.retain(|row| row["variable_for"].is_array());
+    rows.retain(|row| row["variable"].is_string());
     if global.output == Format::Json {
         out::json(&Value::Array(rows));
         return Ok(());
@@ -98,7 +115,7 @@ fn secrets_path(app: &str) -> String {
 /// The names of an app's variables.
 pub(super) async fn names(api: &Api, app: &str) -> Outcome<Vec<String>> {
     let secrets = api.list_as::<SecretView>(&secrets_path(app)).await?;
-    Ok(secrets.into_iter().filter(|secret| secret.variable_for.is_some()).map(|secret| secret.name).collect())
+    Ok(secrets.into_iter().filter_map(|secret| secret.variable).collect())
 }
 
 async fn send(api: &Api, app: &str, edit: &Value) -> Outcome<Value> {
@@ -153,7 +170,8 @@ async fn note_kept_values(api: &Api, app: &str, unset: &Value) {
     let Some(unset) = unset.as_array() else { return };
     // The deploy has succeeded, so a failure here is none of the command.
     let secrets = api.list_as::<SecretView>(&secrets_path(app)).await.unwrap_or_default();
-    for SecretView { name, .. } in secrets.iter().filter(|secret| unset.contains(&json!(secret.name))) {
+    let names = unset.iter().filter_map(|name| secret_of_variable(name.as_str()?).ok());
+    for name in names.filter(|name| secrets.iter().any(|secret| secret.name == name.as_str())) {
         let note =
             format!("rollbacks still have its value; `atoll secrets remove {name} --app {app}` deletes that");
         out::note(&out::harmless(&note));

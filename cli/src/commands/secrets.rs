@@ -115,7 +115,7 @@ async fn set(
 ) -> Outcome {
     let api = api_to_change(global)?;
     announce(&api, app, &[name], options).await?;
-    let given = read_value(name).await?;
+    let given = read_value(name.as_str()).await?;
     let (value, remark) = if is_raw { (given, None) } else { as_meant(given)? };
     if value.is_empty() {
         return Err(Failure::usage("the value is empty")
@@ -147,7 +147,7 @@ async fn set(
 }
 
 /// Reads the value of a variable.
-pub(super) async fn read_text(name: &SecretName) -> Outcome<String> {
+pub(super) async fn read_text(name: &str) -> Outcome<String> {
     let (value, remark) = as_meant(read_value(name).await?)?;
     let text = String::from_utf8(value).map_err(|_| {
         Failure::usage("the value is no text in UTF-8").fix("make it a secret, and pass that as a file")
@@ -157,7 +157,7 @@ pub(super) async fn read_text(name: &SecretName) -> Outcome<String> {
 }
 
 /// Reads the value: a hidden line from a terminal, or all of stdin.
-async fn read_value(name: &SecretName) -> Outcome<Vec<u8>> {
+async fn read_value(name: &str) -> Outcome<Vec<u8>> {
     let unreadable = |error: std::io::Error| io("cannot read the value", &error);
     if std::io::stdin().is_terminal() {
         out::note(&format!("value of {name}, which is not shown:"));

@@ -23,7 +23,10 @@ pub struct SecretView {
     #[serde(default)]
     #[schema(required = true)]
     pub apps_to_restart: Vec<String>,
-    /// Present if it is a variable of its app: the services that get it. Empty: all but the databases.
+    /// The variable of its app whose value it holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variable: Option<String>,
+    /// With `variable`: the services that get it. Empty: all but the databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variable_for: Option<Vec<String>>,
 }

@@ -35,7 +35,7 @@ pub(crate) enum SecretRefusal {
     #[error(
         "the app has no variable `{0}`; `atoll env` lists them, and those of the manifest are removed there"
     )]
-    NoVariable(SecretName),
+    NoVariable(String),
     #[error("`{name}` is used by {users}: deploy them without it first, or run `atoll env unset`", users = users.join(", "))]
     InUse { name: SecretName, users: Vec<String> },
     #[error("{0} is a preview, whose secrets are removed with it: set another value, or delete the preview")]

@@ -1,7 +1,6 @@
 //! The variables of an app, which outlast its deploys. Each is one of the app's secrets, and every deploy writes their
 //! names into its revisions (decision 120).
 
-use super::fault::Fault;
 use super::redeploy::at_rest;
 use super::secrets::{self, SecretRefusal};
 use super::{AcceptOptions, Caller, Context, DeployRejection, StartedDeploy, accept, records};
@@ -9,10 +8,11 @@ use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret};
 use atoll_model::app::CompiledApp;
+use atoll_model::variable::variable_of_secret;
 use atoll_model::{AppName, OrgName, SecretName, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The variables to set and to unset in one change.
+/// The variables to set and to unset in one change, by the names of their secrets.
 #[derive(Default)]
 pub(crate) struct VariableEdit {
     pub set: BTreeMap<SecretName, Vec<u8>>,
@@ -27,7 +27,7 @@ pub(crate) fn of_app(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<S
     secrets
 }
 
-/// The names of the variables that a service gets. A database gets only those that name it: it needs none of the app's
+/// The secrets of the variables that a service gets. A database gets only those that name it: it needs none of the app's
 /// keys, and a restart would interrupt it.
 pub(super) fn names_for(variables: &[Secret], service: &ServiceName, spec: &ServiceSpec) -> Vec<SecretName> {
     let applies = |services: &BTreeSet<ServiceName>| {
@@ -43,13 +43,8 @@ pub(crate) fn apply(change: &Change<'_>, org: &OrgName, app: &mut CompiledApp) -
     let (variables, mut warnings) = (of_app(change, org, &app.app), Vec::new());
     for (service, spec) in &mut app.services {
         spec.app_variables = names_for(&variables, service, spec);
-        let is_overridden = |name: &&SecretName| {
-            spec.env.contains_key(name.as_str())
-                || spec.templates.contains_key(name.as_str())
-                || spec.secrets.get(name.as_str()).is_some_and(|used| used.secret != **name)
-        };
-        let overridden =
-            Vec::from_iter(spec.app_variables.iter().filter(is_overridden).map(SecretName::as_str));
+        let own = spec.env.keys().chain(spec.templates.keys()).chain(spec.secrets.keys());
+        let overridden = Vec::from_iter(own.map(String::as_str).filter(|name| spec.has_app_variable(name)));
         if !overridden.is_empty() {
             warnings.push(format!(
                 "`{service}` gets the app's variables in place of its manifest's {}; `atoll env unset` returns to those",
@@ -59,7 +54,7 @@ pub(crate) fn apply(change: &Change<'_>, org: &OrgName, app: &mut CompiledApp) -
     }
     let is_used = |name: &&SecretName| app.services.values().any(|spec| spec.app_variables.contains(name));
     let unused = variables.iter().map(|secret| &secret.name).filter(|name| !is_used(name));
-    let unused = Vec::from_iter(unused.map(SecretName::as_str));
+    let unused = Vec::from_iter(unused.map(variable_of_secret));
     if !unused.is_empty() {
         warnings.push(format!(
             "no service gets {}: name one with `atoll env set --service`, or use `build.args` for a static site",
@@ -87,7 +82,8 @@ pub(crate) fn edit(
     for name in &edit.unset {
         let stored = change.get::<Secret>(&Secret::tail(&caller.org, Some(app), name));
         let variable = stored.filter(|secret| secret.variable_for.is_some());
-        let variable = variable.ok_or_else(|| SecretRefusal::NoVariable(name.clone()))?;
+        let variable =
+            variable.ok_or_else(|| SecretRefusal::NoVariable(variable_of_secret(name).to_owned()))?;
         change.put(&Secret { variable_for: None, ..variable })?;
         // Running instances and rollbacks need the value, and the data of a deleted app may need it.
         if !needed.contains(name) && !variable.outlived_app {
@@ -100,7 +96,7 @@ pub(crate) fn edit(
     Ok(())
 }
 
-/// Deploys what the app runs with its present variables. `None` if it has no services yet.
+/// Deploys what the app runs with its present variables, which would end a release. `None` if it has no services yet.
 pub(crate) fn redeploy(
     change: &mut Change<'_>,
     context: &Context,
@@ -109,16 +105,9 @@ pub(crate) fn redeploy(
     edit: &VariableEdit,
 ) -> Result<Option<StartedDeploy>, DeployRejection> {
     let Some(stored) = change.get::<App>(AppKey(&caller.org, app)) else { return Ok(None) };
-    let invalid = |field: &str, message: String| {
-        DeployRejection::Invalid(vec![Fault { field: field.to_owned(), message }])
-    };
     let mut services = BTreeMap::new();
     for service in at_rest(change, caller, app)? {
         let name = service.cluster.service.clone();
-        if service.release.is_some() {
-            let what = format!("a release of `{name}` is under way: promote or abort it first");
-            return Err(invalid("deploy", what));
-        }
         services.extend(records::target_of(change, &service).map(|revision| (name, revision.spec)));
     }
     if services.is_empty() {
@@ -132,10 +121,7 @@ pub(crate) fn redeploy(
         CompiledApp { app: app.clone(), services, hosts: stored.hosts, generated_secrets: BTreeMap::new() };
     let warnings = apply(change, &caller.org, &mut compiled);
     // Other changes of values may be waiting for this deploy too.
-    let is_affected = |spec: &ServiceSpec| {
-        !spec.app_variables.is_empty() || spec.instance_secrets().any(|name| edit.set.contains_key(name))
-    };
-    let affected = compiled.services.iter().filter(|(_, spec)| is_affected(spec));
+    let affected = compiled.services.iter().filter(|(_, spec)| !spec.app_variables.is_empty());
     let secret_restarts = affected.map(|(name, _)| name.clone()).collect();
     let options = AcceptOptions { secret_restarts, ..AcceptOptions::default() };
     let mut started = accept(change, context, caller, &compiled, options)?;

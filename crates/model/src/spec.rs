@@ -218,7 +218,7 @@ pub struct ServiceSpec {
     /// deploy of that file must have them too.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub compose_inputs: BTreeSet<String>,
-    /// The app's variables that it gets: secrets, which override its other variables of the same names. Control fills
+    /// The secrets `env.NAME` of the app's variables that it gets, which override its other variables. Control fills
     /// this in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub app_variables: Vec<crate::SecretName>,

@@ -19,17 +19,25 @@ pub fn is_environment_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
 }
 
-/// Checks the name of an app's variable, which is that of its secret too.
+/// Begins the names of the secrets that hold an app's variables, so that none replaces a secret of the manifest.
+const SECRET_PREFIX: &str = "env.";
+
+/// Checks the name of an app's variable, and returns that of its secret.
 ///
 /// # Errors
 /// The reason. It does not repeat an invalid name, which may be a misplaced value.
-pub fn app_variable_name(name: &str) -> Result<SecretName, String> {
-    let valid = name.parse::<SecretName>().ok().filter(|_| is_environment_name(name));
-    let valid = valid.ok_or_else(|| format!("{ENVIRONMENT_NAME_RULE}, with 64 characters at most"))?;
+pub fn secret_of_variable(name: &str) -> Result<SecretName, String> {
     if name == "PORT" || name.starts_with("ATOLL_") {
         return Err("Atoll sets PORT and the variables that begin with ATOLL_".to_owned());
     }
-    Ok(valid)
+    let secret = format!("{SECRET_PREFIX}{name}").parse().ok().filter(|_| is_environment_name(name));
+    secret.ok_or_else(|| format!("{ENVIRONMENT_NAME_RULE}, with 60 characters at most"))
+}
+
+/// The reverse of [`secret_of_variable`].
+#[must_use]
+pub fn variable_of_secret(secret: &SecretName) -> &str {
+    secret.as_str().strip_prefix(SECRET_PREFIX).unwrap_or(secret.as_str())
 }
 
 /// Whether a host can keep the variable's secret in a file of this name, within the instance's folder.

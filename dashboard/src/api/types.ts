@@ -2837,7 +2837,9 @@ export type SecretView = {
   set_ms: number;
   /** The services that use it: `app/service`. */
   used_by: string[];
-  /** Present if it is a variable of its app: the services that get it. Empty: all but the databases. */
+  /** The variable of its app whose value it holds. */
+  variable?: string | null;
+  /** With `variable`: the services that get it. Empty: all but the databases. */
   variable_for?: string[] | null;
   /** Counts up from 1 with each new value. */
   version: number;
@@ -2860,7 +2862,7 @@ export type ServiceSpec = {
   allow?: AllowRule[];
   /** What the main port speaks, if `protocol` is `tcp`. */
   app_protocol?: AppProtocol | null;
-  /** The app's variables that it gets: secrets, which override its other variables of the same names. Control fills this in. */
+  /** The secrets `env.NAME` of the app's variables that it gets, which override its other variables. Control fills this in. */
   app_variables?: SecretName[];
   /** How its volumes are backed up. Control asks hosts to do it; it is not part of what runs. */
   backup?: BackupSpec;

@@ -43,11 +43,12 @@
       <Table
         label="App variables"
         columns={withActions(rights.change, ["Name", "Used by", "Set"])}
-        rows={rows.filter((row) => row.variable_for)}
+        rows={rows.filter((row) => row.variable)}
         key={({ name }) => name}
         empty="No variables besides the manifest's."
       >
-        {#snippet cells({ name, used_by, set_ms, by })}
+        {#snippet cells({ variable, used_by, set_ms, by })}
+          {@const name = variable ?? ""}
           <td><code><strong>{name}</strong></code></td>
           <td>{used_by.join(", ") || "no service"}</td>
           <td><When ms={set_ms} /><small>{by}</small></td>

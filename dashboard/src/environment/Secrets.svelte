@@ -52,7 +52,7 @@
       <Table
         label="Secrets"
         columns={withActions(rights.change, ["Name", "Used by", "Set"])}
-        rows={rows.filter((row) => !row.variable_for)}
+        rows={rows.filter((row) => !row.variable)}
         key={({ name }) => name}
         empty="No secrets."
       >

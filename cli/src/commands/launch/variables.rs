@@ -3,15 +3,45 @@
 use crate::args::LaunchArgs;
 use crate::commands::env::{self, Variables};
 use crate::commands::secrets::read_text;
-use crate::failure::Outcome;
+use crate::failure::{self, Outcome};
 use crate::out;
 use atoll_detect::RequiredVariable;
+use atoll_os::text;
+use std::io::ErrorKind;
+use std::path::Path;
+
+const IGNORE_FILE: &str = ".atollignore";
+const IGNORE_BYTES_MAX: u64 = 1 << 20;
 
 /// The variables of the command line. `--env` overrides the file.
 pub(super) async fn given(args: &LaunchArgs) -> Outcome<Variables> {
     let mut values = args.env_file.as_deref().map(env::from_file).transpose()?.unwrap_or_default();
     values.extend(env::from_arguments(&args.env).await?);
     Ok(values)
+}
+
+/// Keeps a dotenv file out of the uploads, which a site would publish and a preview could read. Each folder above it may
+/// be the context of a build, with an ignore file of its own.
+pub(super) fn keep_private(file: &Path) -> Outcome {
+    let Some(path) = env::path_in_project(file) else { return Ok(()) };
+    for start in std::iter::once(0).chain(path.match_indices('/').map(|(at, _)| at + 1)) {
+        let (folder, rest) = path.split_at(start);
+        let list = format!("{folder}{IGNORE_FILE}");
+        let unwritable = |error| failure::io(format!("cannot add {path} to {list}"), &error);
+        let present = match text::read_file(Path::new(&list), IGNORE_BYTES_MAX) {
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            present => present.map_err(unwritable)?,
+        };
+        let pattern = ['\\', '*', '?', '[', ' ']
+            .iter()
+            .fold(format!("/{rest}"), |pattern, special| pattern.replace(*special, &format!("\\{special}")));
+        if present.lines().all(|line| line != pattern) {
+            let separator = if present.is_empty() || present.ends_with('\n') { "" } else { "\n" };
+            std::fs::write(&list, format!("{present}{separator}{pattern}\n")).map_err(unwritable)?;
+            out::note(&out::harmless(&format!("added {rest} to {list}, so that it is not uploaded")));
+        }
+    }
+    Ok(())
 }
 
 /// Asks for the required variables that have no value yet, and names those that still lack one.
@@ -22,7 +52,7 @@ pub(super) async fn complete(
     asks: bool,
 ) -> Outcome {
     for variable @ RequiredVariable { name, .. } in required {
-        if values.contains_key(name) || stored.iter().any(|known| known == name.as_str()) {
+        if values.contains_key(name) || stored.contains(name) {
             continue;
         }
         let what = out::harmless(&variable.to_string());

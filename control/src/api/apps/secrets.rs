@@ -8,6 +8,7 @@ use crate::apps::secrets::{self, SecretChange, SecretRefusal};
 use crate::state::caller::Caller;
 use crate::state::store::objects::Secret;
 use atoll_api_types::secrets::{NewSecret, NewSecrets, SecretResponse, SecretView, SecretsResponse};
+use atoll_model::variable::variable_of_secret;
 use atoll_model::{AppName, NameError, SecretName};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
@@ -42,6 +43,7 @@ pub(super) fn view(secret: Secret, users: &UsedBy) -> SecretView {
         set_ms: secret.set_ms,
         used_by: users.names(&secret),
         apps_to_restart: users.apps_to_restart(&secret).iter().map(ToString::to_string).collect(),
+        variable: secret.variable_for.is_some().then(|| variable_of_secret(&secret.name).to_owned()),
         variable_for: secret.variable_for.map(|services| services.into_iter().map(String::from).collect()),
         by: secret.by,
     }

@@ -4,10 +4,11 @@ use super::secrets::{decode, view};
 use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
+use crate::apps::declared::DeclaredApp;
 use crate::apps::secret_users::UsedBy;
 use crate::apps::variables::{self, VariableEdit};
 use atoll_api_types::secrets::{VariablesRequest, VariablesResponse};
-use atoll_model::variable::app_variable_name;
+use atoll_model::variable::secret_of_variable;
 use atoll_model::{NameError, SecretName, ServiceName};
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -27,6 +28,12 @@ pub(in crate::api) async fn edit(
     let body: VariablesRequest = decode(&request, r#"{"set": {"NAME": "…"}, "unset": ["NAME"]}"#)?;
     let (deploys, edit, metrics) = (body.deploy, checked(body)?, api.metrics.clone());
     change(&api, request.with_secret(), move |change| {
+        let releases = DeclaredApp::read(change, &caller.org, &app).map(|declared| declared.releases);
+        if let Some(service) = releases.iter().flat_map(|releases| releases.keys()).next().filter(|_| deploys)
+        {
+            let what = format!("a revision of {service} is being released: promote or abort it first");
+            return Err(Problem::conflict("release-under-way", "A release is under way", what));
+        }
         variables::edit(change, &context, &caller, &app, &edit)?;
         let started =
             if deploys { variables::redeploy(change, &context, &caller, &app, &edit)? } else { None };
@@ -43,13 +50,13 @@ pub(in crate::api) async fn edit(
 
 fn checked(VariablesRequest { set, unset, services, .. }: VariablesRequest) -> Result<VariableEdit, Problem> {
     let name = |field: &str, text: &str| -> Result<SecretName, Problem> {
-        app_variable_name(text).map_err(|why| Problem::invalid(field, why))
+        secret_of_variable(text).map_err(|why| Problem::invalid(field, why))
     };
     let mut edit = VariableEdit::default();
     for (text, value) in set {
         let name = name("set", &text)?;
         if value.contains('\0') {
-            return Err(Problem::invalid("set", format!("the value of {name} has a NUL character")));
+            return Err(Problem::invalid("set", format!("the value of {text} has a NUL character")));
         }
         edit.set.insert(name, value.into_bytes());
     }

@@ -1,6 +1,7 @@
 //! Shows how a service's values change, so that people can read it before a deploy. Hides what looks like a secret.
 
 use atoll_model::ServiceSpec;
+use atoll_model::variable::variable_of_secret;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Changed entries that are named for one map.
@@ -33,8 +34,8 @@ pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -
     let described = |field: &&str| match *field {
         "env" => format!("env {}", variables(old, new)),
         "app variables" => {
-            let (old, new) =
-                (BTreeSet::from_iter(&old.app_variables), BTreeSet::from_iter(&new.app_variables));
+            let [old, new] =
+                [old, new].map(|spec| BTreeSet::from_iter(spec.app_variables.iter().map(variable_of_secret)));
             let added = new.difference(&old).map(|name| format!("{name} added"));
             let changes = added.chain(old.difference(&new).map(|name| format!("{name} removed")));
             format!("app variables {}", Vec::from_iter(changes).join(", "))

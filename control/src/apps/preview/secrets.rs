@@ -102,6 +102,7 @@ mod tests {
         let mut service = json!(ServiceSpec::default());
         let fields = json!({
             "secrets": { "A": { "secret": "live" } },
+            "app_variables": ["live"],
             "templates": { "B": "${secret:live}" },
             "telemetry": { "endpoint": "https://otel.test", "headers": "live" },
             "egress_fields": [{ "to": "https://pay.test", "field": "authorization", "secret": "live" }],

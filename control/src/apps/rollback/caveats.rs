@@ -7,6 +7,7 @@ use crate::apps::{records, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret, Service};
+use atoll_model::variable::variable_of_secret;
 use atoll_model::{OrgName, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
@@ -45,7 +46,7 @@ pub(super) fn check(
         if !changed.is_empty() {
             warnings.push(format!(
                 "{name} runs without the changes of `atoll env` to {} until the next deploy",
-                Vec::from_iter(changed.into_iter().map(SecretName::as_str)).join(", ")
+                Vec::from_iter(changed.into_iter().map(variable_of_secret)).join(", ")
             ));
         }
         let has_migrated = |other: &Revision| {

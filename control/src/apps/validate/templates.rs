@@ -1,14 +1,14 @@
 //! Checks the variables that refer to other values.
 
 use super::Faults;
-use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_file_name};
-use atoll_model::{SecretName, ServiceName, ServiceSpec, VariableTemplate};
+use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_file_name, variable_of_secret};
+use atoll_model::{ServiceName, ServiceSpec, VariableTemplate};
 
 pub(super) fn check(service: &ServiceName, spec: &ServiceSpec, faults: &mut Faults) {
     for variable in spec.secrets.keys().filter(|variable| !is_file_name(variable)) {
         faults.add(format!("services.{service}.secrets.{}", variable.escape_debug()), ENVIRONMENT_NAME_RULE);
     }
-    for name in spec.app_variables.iter().map(SecretName::as_str) {
+    for name in spec.app_variables.iter().map(variable_of_secret) {
         let in_template = |template: &VariableTemplate| template.variables().any(|used| used == name);
         let use_of_it = if spec.secrets.get(name).is_some_and(|used| used.file) {
             "it gets that as a file"

@@ -3,6 +3,7 @@
 use super::{CheckKind, ServiceSpec};
 use crate::names::SecretName;
 use crate::template::VariableTemplate;
+use crate::variable::variable_of_secret;
 
 /// The kind of field in which a service names a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +81,7 @@ impl ServiceSpec {
     /// Whether a variable of the app overrides this one.
     #[must_use]
     pub fn has_app_variable(&self, variable: &str) -> bool {
-        self.app_variables.iter().any(|name| name.as_str() == variable)
+        self.app_variables.iter().any(|name| variable_of_secret(name) == variable)
     }
 
     /// Whether one of its commands has `$NAME` or `${NAME}`.

@@ -2,6 +2,7 @@
 
 use super::SpecError;
 use crate::record;
+use atoll_model::variable::variable_of_secret;
 use atoll_model::{SecretUse, ServiceSpec, VariableTemplate};
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub(super) fn encode(spec: &ServiceSpec) -> BTreeMap<String, record::SecretUse> 
     });
     let of_app = spec.app_variables.iter().map(|name| {
         (
-            name.to_string(),
+            variable_of_secret(name).to_owned(),
             record::SecretUse { secret: name.to_string(), file: false, template: String::new() },
         )
     });

@@ -6,11 +6,12 @@ use std::fs;
 const MANIFEST: &str = r#"manifest = 1
 app = "tuned"
 regions.cdg.min = 1
+secrets.KEY.generate = true
 
 [service.web]
 run = ["sh", "-c", "test -z \"$$BROKEN\" && env > $$ATOLL_INSTANCE && exec python3 -m http.server --bind 127.0.0.1 $$PORT", "$MODE"]
 public = true
-env = { LEVEL = "info", MODE = "plain", LINK = "${var:ATOLL_URL}/link" }
+env = { KEY = { secret = "KEY" }, LEVEL = "info", MODE = "plain", LINK = "${var:ATOLL_URL}/link" }
 
 [service.db]
 run = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"]
@@ -47,8 +48,11 @@ fn variables_outlast_deploys() {
     assert_eq!(value("db", "TOKEN"), None);
     let first_database = database();
 
-    assert!(run("env set LEVEL=debug TOKEN=a=b", 0).contains("in place of its manifest's LEVEL"));
-    assert!(started_with("LEVEL=debug") && started_with("TOKEN=a=b"));
+    let generated = value("web", "KEY").unwrap();
+    assert!(
+        run("env set LEVEL=debug KEY=own TOKEN=a=b", 0).contains("in place of its manifest's LEVEL, KEY")
+    );
+    assert!(started_with("LEVEL=debug") && started_with("KEY=own") && started_with("TOKEN=a=b"));
     run("env set TOKEN=third", 0);
     assert!(started_with("TOKEN=third"));
     assert!(run("deploy", 0).contains("tuned/web  unchanged"));
@@ -56,8 +60,8 @@ fn variables_outlast_deploys() {
 
     assert!(run("env set BROKEN=1", 3).contains("atoll env unset"));
     assert_eq!(value("web", "BROKEN"), None);
-    run("env unset BROKEN LEVEL", 0);
-    assert!(started_with("LEVEL=info"));
+    run("env unset BROKEN LEVEL KEY", 0);
+    assert!(started_with("LEVEL=info") && started_with(&format!("KEY={generated}")));
     assert!(run("rollback --dry-run", 0).contains("LEVEL"));
 
     // A refusal stores nothing.
@@ -73,10 +77,27 @@ fn variables_outlast_deploys() {
     assert_eq!((value("db", "TUNING").as_deref(), value("web", "TUNING")), (Some("on"), None));
     let listed = platform.atoll().run_in(&folder, &["env", "-o", "json"]).expect_code(0).json();
     assert_eq!(
-        Vec::from_iter(listed.as_array().unwrap().iter().map(|row| &row["name"])),
+        Vec::from_iter(listed.as_array().unwrap().iter().map(|row| &row["variable"])),
         ["TOKEN", "TUNING"]
     );
     let audit = platform.admin().run(&["audit"]).expect_code(0).stdout;
     assert!(!format!("{listed}{audit}{}", platform.api("/v1/apps/tuned")).contains("third"));
     run("delete tuned", 0);
+}
+
+#[test]
+fn a_launch_does_not_publish_its_env_file() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("page");
+    fs::create_dir(folder.join("my conf")).unwrap();
+    for (name, text) in
+        [("index.html", "page"), (".atollignore", "draft"), ("draft", ""), ("my conf/prod", "KEY=marker")]
+    {
+        fs::write(folder.join(name), text).unwrap();
+    }
+    let _launched =
+        platform.atoll().run_in(&folder, &["launch", "-y", "--env-file", "my conf/prod"]).expect_code(0);
+    let status = |path: &str| platform.curl(&platform.edges()[0], "page", path).run().status;
+    assert_eq!(["/", "/my%20conf/prod", "/draft"].map(status), [200, 404, 404]);
 }
