@@ -9,6 +9,7 @@ use super::previous_secrets::PreviousSecrets;
 use super::records::undone_rules;
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
+use super::start_order::Unavailable;
 use super::undo::make_way;
 use super::validate::all_faults;
 use super::{Context, generated_secrets, guards, history, records, release, routes, start_order};
@@ -70,7 +71,7 @@ pub(crate) fn accept(
     }
     let effects: Vec<_> = app.services.iter().map(|service| effect_on(change, org, app, service)).collect();
     let previous_secrets = PreviousSecrets::read(change, org);
-    let unreachable = unreachable_services(change, org, app);
+    let unavailable = unavailable_services(change, org, app);
     let (mut restart_before, mut commands, mut warnings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for ((name, spec), (effect, same)) in app.services.iter().zip(effects) {
         let service = changes.entry(name.clone()).or_insert(ServiceChange { from: None, to: None });
@@ -115,9 +116,21 @@ pub(crate) fn accept(
     let before = before.map(|before| return_to(change, before, proven)).transpose()?;
     let (hosts, hosts_after_release) = staged_hosts(change, org, app)?;
     warnings.extend(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
+    let with_command = commands.keys().cloned().collect();
+    let needs = start_order::needs(org, app, &with_command, &unavailable);
+    if let Some(fault) = start_order::deadlock(&needs, &with_command) {
+        return Err(DeployRejection::Invalid(vec![fault]));
+    }
+    let is_released = |name: &&ServiceName| {
+        let is_replaced = changes.get(*name).is_some_and(|one| one.from.is_some() && one.from != one.to);
+        is_replaced && app.services.get(*name).is_some_and(|spec| spec.release.is_side_by_side())
+    };
+    warnings.extend(BTreeSet::from_iter(needs.values().flatten().filter(is_released)).into_iter().map(|name| {
+        format!("release commands don't wait for the release of `{name}`, so their calls may reach its previous revision")
+    }));
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
-        needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),
+        needs,
         hosts: Some(hosts),
         hosts_after_release,
         services: changes,
@@ -174,15 +187,21 @@ fn staged_hosts(
     Ok((hosts, later))
 }
 
-/// The services that a release command could not call as they are now: new ones, and those that only get other rules for
-/// their callers.
-fn unreachable_services(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> BTreeSet<ServiceName> {
-    let is_unreachable = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+/// Compares the app with what runs. Of changed services, a command can't call those that only get other rules for their
+/// callers.
+fn unavailable_services(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Unavailable {
+    let mut unavailable = Unavailable::of_new(app);
+    for (name, spec) in &app.services {
         let stored = change.get_raw::<Service>(&format!("{org}/{}/{name}", app.app));
-        let before = stored.and_then(|service| standing(change, &service, None));
-        before.is_none_or(|before| before.spec.allow != spec.allow && before.spec.runs_like(spec))
-    };
-    app.services.iter().filter(is_unreachable).map(|(name, _)| name.clone()).collect()
+        let Some(before) = stored.and_then(|service| standing(change, &service, None)) else { continue };
+        if before.spec.allow == spec.allow || !before.spec.runs_like(spec) {
+            unavailable.callees.remove(name);
+        }
+        if spec.volumes.iter().all(|new| before.spec.volumes.iter().any(|old| old.name == new.name)) {
+            unavailable.owners.remove(name);
+        }
+    }
+    unavailable
 }
 
 /// The deploy that a newer one is about to undo.

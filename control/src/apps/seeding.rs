@@ -170,7 +170,7 @@ pub(crate) fn volumes_for(
 /// The runs of the scrub commands: one for each, or one for each set of volumes that it gets. That of a database is its
 /// client, and gets none.
 fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDeque<Scrub> {
-    let all: BTreeSet<ServiceName> = app.services.keys().cloned().collect();
+    let all = start_order::Unavailable::of_new(app);
     let databases =
         || app.services.iter().filter(|(_, spec)| spec.is_database()).map(|(name, _)| name.clone());
     let mut scrubs = VecDeque::new();
@@ -188,7 +188,7 @@ fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDe
 
 /// Finds scrub commands whose volumes an instance would have already, because another command calls the service.
 fn scrubs_in_use(org: &OrgName, app: &CompiledApp, scrubs: &VecDeque<Scrub>) -> Vec<Fault> {
-    let all: BTreeSet<ServiceName> = app.services.keys().cloned().collect();
+    let all = start_order::Unavailable::of_new(app);
     let releasing = app.services.iter().filter(|(_, spec)| !spec.release_command.is_empty());
     let of_releases = start_order::needs(org, app, &releasing.map(|(name, _)| name.clone()).collect(), &all);
     let started: BTreeSet<&ServiceName> =

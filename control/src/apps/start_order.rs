@@ -1,20 +1,41 @@
 //! Decides which services a deploy starts before its release commands: a migration needs the app's new database.
 
+use super::fault::Fault;
 use atoll_model::app::CompiledApp;
 use atoll_model::{OrgName, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Services = BTreeSet<ServiceName>;
 
+/// What others can't use until a deploy has updated it.
+#[derive(Debug)]
+pub(super) struct Unavailable {
+    /// The services that are new, or allow other callers.
+    pub callees: Services,
+    /// The services that get a new volume.
+    pub owners: Services,
+}
+
+impl Unavailable {
+    pub(super) fn of_new(app: &CompiledApp) -> Self {
+        let all: Services = app.services.keys().cloned().collect();
+        Self { callees: all.clone(), owners: all }
+    }
+}
+
 /// For each release command, the services that must serve before it starts; and the same for those of them that have a
-/// `release_after`. `commands` are the services whose command runs; `unreachable` are those that it could not call as
-/// they are now, because they are new or allow other callers.
+/// `release_after`. `commands` are the services whose command runs.
 pub(super) fn needs(
     org: &OrgName,
     app: &CompiledApp,
     commands: &Services,
-    unreachable: &Services,
+    unavailable: &Unavailable,
 ) -> BTreeMap<ServiceName, Services> {
+    let to_start = |name: &ServiceName| {
+        let shared = app.services.get(name).and_then(|spec| spec.shared_volumes.first());
+        let owner = shared.map(|shared| &shared.from).filter(|owner| unavailable.owners.contains(*owner));
+        listed(app, name).into_iter().chain(owner.cloned()).collect()
+    };
     let (mut needs, mut open) = (BTreeMap::new(), Vec::from_iter(commands.iter().cloned()));
     while let Some(next) = open.pop() {
         if needs.contains_key(&next) {
@@ -23,13 +44,28 @@ pub(super) fn needs(
         let mut needed = reached(&next, |name| listed(app, name));
         if commands.contains(&next) {
             let called = called_first(org, app, (&next, &needed), commands);
-            needed.extend(called.intersection(unreachable).cloned());
+            needed.extend(called.intersection(&unavailable.callees).cloned());
+            needed.extend(needed.clone().iter().flat_map(|name| reached(name, to_start)));
+        } else {
+            // An owner can't wait for a service that mounts its new volume.
+            needed.retain(|name| !reached(name, to_start).contains(&next));
         }
         open.extend(needed.iter().cloned());
         needs.insert(next, needed);
     }
     needs.retain(|_, needed| !needed.is_empty());
     needs
+}
+
+/// Finds a release command that would wait for itself: what it needs mounts a volume that comes only after it.
+pub(super) fn deadlock(needs: &BTreeMap<ServiceName, Services>, commands: &Services) -> Option<Fault> {
+    let awaited = |name: &ServiceName| needs.get(name).cloned().unwrap_or_default();
+    let name = commands.iter().find(|name| reached(name, awaited).contains(*name))?;
+    let message = format!(
+        "the release command of `{name}` waits for a service that mounts a new volume, whose owner starts only after \
+         that command: deploy once without the command"
+    );
+    Some(Fault { field: format!("services.{name}.release_after"), message })
 }
 
 /// A service whose `release_after` leads back to it.
@@ -98,15 +134,22 @@ mod tests {
         text.split(',').filter_map(|name| name.parse().ok()).collect()
     }
 
-    /// `graph` has `caller>called,called/after,after` for each service. Those whose name begins with `db` speak TCP.
+    /// `graph` has `caller>called,called/after,after@owner` for each service. Those whose name begins with `db` speak TCP.
     fn app(graph: &str) -> CompiledApp {
         let service = |text: &str| {
+            let (text, owner) = text.split_once('@').unwrap_or((text, ""));
+            let shared =
+                |from| serde_json::from_value(serde_json::json!({ "from": from, "name": "data" })).unwrap();
+            let shared_volumes = names(owner).into_iter().map(shared).collect();
             let (text, after) = text.split_once('/').unwrap_or((text, ""));
             let release_after = Vec::from_iter(names(after));
             let (name, called) = text.split_once('>').unwrap_or((text, ""));
             let calls = names(called).iter().map(|name| name.as_str().parse().unwrap()).collect();
             let protocol = if name.starts_with("db") { Protocol::Tcp } else { Protocol::Http };
-            (name.parse().unwrap(), ServiceSpec { calls, protocol, release_after, ..ServiceSpec::default() })
+            (
+                name.parse().unwrap(),
+                ServiceSpec { calls, protocol, release_after, shared_volumes, ..ServiceSpec::default() },
+            )
         };
         let services = graph.split(' ').map(service).collect();
         CompiledApp {
@@ -118,7 +161,8 @@ mod tests {
     }
 
     fn needed(graph: &str, commands: &str, unreachable: &str) -> String {
-        let needs = needs(&OrgName::default_org(), &app(graph), &names(commands), &names(unreachable));
+        let unavailable = Unavailable { callees: names(unreachable), owners: names(unreachable) };
+        let needs = needs(&OrgName::default_org(), &app(graph), &names(commands), &unavailable);
         let pairs =
             needs.iter().flat_map(|(owner, needed)| needed.iter().map(move |name| format!("{owner}>{name}")));
         pairs.collect::<Vec<_>>().join(" ")
@@ -148,6 +192,16 @@ mod tests {
     }
 
     #[test]
+    fn the_owner_of_a_new_volume_goes_first_with_its_sharer() {
+        assert_eq!(needed("job/db db@backup backup", "job", "backup"), "job>backup job>db");
+        assert_eq!(needed("job/db db@backup backup", "job", ""), "job>db", "the volume is there");
+        assert_eq!(needed("job/web web/api api@web", "job", "web"), "job>api job>web");
+        let (app, commands) = (app("job/api api@web web/job"), names("job"));
+        let needs = needs(&OrgName::default_org(), &app, &commands, &Unavailable::of_new(&app));
+        assert_eq!(deadlock(&needs, &commands).unwrap().field, "services.job.release_after");
+    }
+
+    #[test]
     fn no_three_services_wait_for_each_other() {
         const NAMES: [&str; 3] = ["db1", "db2", "db3"];
         let subset =
@@ -161,8 +215,12 @@ mod tests {
             };
             let app = app(&[0, 1, 2].map(service).join(" "));
             for commands in (1..8).filter(|_| in_cycle(&app).is_none()) {
-                let needs =
-                    needs(&OrgName::default_org(), &app, &names(&subset(commands)), &names(&subset(7)));
+                let needs = needs(
+                    &OrgName::default_org(),
+                    &app,
+                    &names(&subset(commands)),
+                    &Unavailable::of_new(&app),
+                );
                 let awaited = |name: &ServiceName| needs.get(name).cloned().unwrap_or_default();
                 assert!(needs.keys().all(|name| !reached(name, awaited).contains(name)), "{needs:?}");
             }

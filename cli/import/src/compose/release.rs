@@ -4,6 +4,7 @@ use super::commands::of_dockerfile;
 use super::{Draft, order};
 use crate::app::{Protocol, Service, Variable};
 use crate::notes::Notes;
+use atoll_model::RestartPolicy;
 use std::collections::BTreeSet;
 
 /// A release command belongs to a service, and only a cron job has no instances. This is the rarest schedule.
@@ -23,6 +24,10 @@ pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
         if !order::is_awaited(drafts, job) {
             let what = "by its name, it is a one-off that runs before each deploy: unlike under Compose, its failure fails that";
             notes.assumed(job.service.line, &job.key, what);
+        }
+        if job.restart.as_ref().is_some_and(|setting| setting.policy != RestartPolicy::Never) {
+            let what = "a one-off service runs once in a deploy: let its command retry";
+            notes.lost(job.service.line, &job.key_of("restart"), what);
         }
         if let Some(volume) = job.service.volumes.first() {
             let what = "it becomes a release command, which sees no volumes: let the service that needs the files write them";

@@ -305,7 +305,7 @@ impl Preparation {
         if !self.started.is_empty() {
             let names = self.started.join(", ");
             out::note(&format!(
-                "warning: the services that started first are not rolled back, and keep their new volumes: {names}"
+                "warning: the services that started first are not rolled back, nor are their volumes: {names}"
             ));
         }
         if self.has_changed_secrets && failure.exit != Exit::Interrupted {
