@@ -28,7 +28,10 @@ pub(super) type Variables = BTreeMap<String, String>;
 
 pub(super) async fn run(args: EnvArgs, global: &Global) -> Outcome {
     let app = named_or_here(global.app.clone())?;
-    let to_set = |values: Variables, EnvScopeArgs { services }: EnvScopeArgs| json!({ "set": values, "services": (!services.is_empty()).then_some(services) });
+    let to_set = |values: Variables, EnvScopeArgs { services }: EnvScopeArgs| {
+        let services = (!services.is_empty()).then_some(services);
+        json!({ "set": values, "services": services })
+    };
     let (edit, rollout) = match args.command {
         None | Some(EnvCommand::List) => return list(&app, global).await,
         Some(EnvCommand::Set { variables, scope, rollout }) => {

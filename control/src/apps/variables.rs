@@ -2,6 +2,7 @@
 //! names into its revisions (decision 120).
 
 use super::redeploy::at_rest;
+use super::restore_test::DATABASE_LABEL;
 use super::secrets::{self, SecretRefusal};
 use super::{AcceptOptions, Caller, Context, DeployRejection, StartedDeploy, accept, records};
 use crate::state::store::Change;
@@ -9,8 +10,11 @@ use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret};
 use atoll_model::app::CompiledApp;
 use atoll_model::variable::variable_of_secret;
-use atoll_model::{AppName, OrgName, SecretName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, OrgName, Protocol, SecretName, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// MySQL, PostgreSQL, RabbitMQ, Redis and MongoDB.
+const DATABASE_PORTS: [u16; 5] = [3306, 5432, 5672, 6379, 27017];
 
 /// The variables to set and to unset in one change, by the names of their secrets.
 #[derive(Default)]
@@ -27,11 +31,19 @@ pub(crate) fn of_app(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<S
     secrets
 }
 
+/// Whether it is from `atoll add`, or has a database's port. A volume and TCP are no sign: php-fpm has both.
+fn is_stock_database(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(DATABASE_LABEL)
+        || spec.protocol == Protocol::Tcp
+            && spec.fixed_port().is_some_and(|port| DATABASE_PORTS.contains(&port))
+}
+
 /// The secrets of the variables that a service gets. A database gets only those that name it: it needs none of the app's
 /// keys, and a restart would interrupt it.
 pub(super) fn names_for(variables: &[Secret], service: &ServiceName, spec: &ServiceSpec) -> Vec<SecretName> {
     let applies = |services: &BTreeSet<ServiceName>| {
-        let is_chosen = if services.is_empty() { !spec.is_database() } else { services.contains(service) };
+        let is_chosen =
+            if services.is_empty() { !is_stock_database(spec) } else { services.contains(service) };
         is_chosen && spec.site.is_none() && !spec.is_external()
     };
     let chosen = variables.iter().filter(|secret| secret.variable_for.as_ref().is_some_and(applies));

@@ -43,12 +43,11 @@
       <Table
         label="App variables"
         columns={withActions(rights.change, ["Name", "Used by", "Set"])}
-        rows={rows.filter((row) => row.variable)}
+        rows={rows.flatMap((row) => (row.variable ? [{ ...row, name: row.variable }] : []))}
         key={({ name }) => name}
         empty="No variables besides the manifest's."
       >
-        {#snippet cells({ variable, used_by, set_ms, by })}
-          {@const name = variable ?? ""}
+        {#snippet cells({ name, used_by, set_ms, by })}
           <td><code><strong>{name}</strong></code></td>
           <td>{used_by.join(", ") || "no service"}</td>
           <td><When ms={set_ms} /><small>{by}</small></td>

@@ -230,7 +230,7 @@ impl Draft {
             notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
         }
         if self.folder.join(".env").is_file() {
-            let what = "note: .env is not uploaded, unless it is committed and the app has a build: set its values with `atoll env import .env` or, for the build, under `build.args`";
+            let what = "note: .env is not uploaded, unless it is committed and the app has a build: `atoll env import .env` or `launch --env-file .env` sets its values; the build needs them under `build.args`";
             notes.push(what.to_owned());
         }
         let has_volume = self.project.services.iter().any(|service| service.program.has_volume);

@@ -16,7 +16,13 @@ env = { KEY = { secret = "KEY" }, LEVEL = "info", MODE = "plain", LINK = "${var:
 [service.db]
 run = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"]
 protocol = "tcp"
+labels.database = "files"
 volume = [{ name = "data" }]
+
+[service.fpm]
+run = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"]
+protocol = "tcp"
+volume = [{ name = "uploads" }]
 "#;
 
 #[test]
@@ -45,7 +51,7 @@ fn variables_outlast_deploys() {
     assert!(said.contains("PORT is skipped") && said.contains("first deploy"), "{said}");
     let url = platform.deploy(&folder).stdout.trim().trim_end_matches('/').to_owned();
     assert!(started_with("TOKEN=first value") && started_with(&format!("LINK={url}/link")), "{url}");
-    assert_eq!(value("db", "TOKEN"), None);
+    assert_eq!((value("db", "TOKEN"), value("fpm", "TOKEN").as_deref()), (None, Some("first value")));
     let first_database = database();
 
     let generated = value("web", "KEY").unwrap();
