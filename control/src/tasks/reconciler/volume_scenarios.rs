@@ -134,6 +134,20 @@ fn a_service_that_shares_volumes_waits_as_long_as_their_owner_may_start() {
 }
 
 #[test]
+fn a_single_writer_on_a_lost_host_is_fenced_only_while_its_volumes_are_there() {
+    let mut simulation = Simulation::new(&[("fra1-a", "fra")]);
+    simulation.target = Some((1, regions(&[("fra", 1)])));
+    simulation.until(20_000, |s| s.healthy("fra", 1) == 1);
+    let (mut sharer, none) = (simulation.wanted(), BTreeSet::new());
+    sharer.placed[0].placement.host = "fra1-lost".parse().unwrap();
+    for (volume_host, is_fenced) in [("fra1-lost", true), ("fra1-a", false)] {
+        let target = sharer.target.as_mut().unwrap();
+        (target.stops_first, target.volume_host) = (true, Some(volume_host.parse().unwrap()));
+        assert_eq!(simulation.situation(&none).is_fenced(&sharer, &sharer.placed[0].placement), is_fenced);
+    }
+}
+
+#[test]
 fn a_program_that_fails_after_the_handover_gives_the_volumes_back() {
     let mut simulation = database(2);
     let cause = deploy(&mut simulation, Behaviour::Exits(300), |s| assert!(s.serving("fra") >= 1));

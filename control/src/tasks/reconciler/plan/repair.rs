@@ -30,6 +30,9 @@ impl Situation<'_> {
             // A restore has replaced its volumes, and must not wait for all of its `stop_timeout`.
             return Repair::Remove;
         }
+        if is_gone && has_lost_shared_volumes(service, placement) {
+            return Repair::Remove;
+        }
         // Without another host to move to, the instance waits for its own to come back. One with data always does.
         let can_move = || {
             placement.volumes.is_none()
@@ -86,7 +89,15 @@ impl Situation<'_> {
 /// service that is being removed: it may be deployed again, as a singleton.
 fn needs_confirmation(service: &DesiredService, placement: &Placement) -> bool {
     service.target.as_ref().is_none_or(|target| {
-        let has_lock = target.has_volumes && placement.volumes.is_some();
+        let has_lock =
+            target.has_volumes && placement.volumes.is_some() || has_lost_shared_volumes(service, placement);
         fencing::is_singleton(target.stops_first, has_lock, target.regions.values().sum())
     })
+}
+
+/// Whether the volumes that it shares are on another host now, as after a restore. If it still runs, it can only write
+/// to the replaced ones.
+fn has_lost_shared_volumes(service: &DesiredService, placement: &Placement) -> bool {
+    let volume_host = service.target.as_ref().and_then(|target| target.volume_host.as_ref());
+    volume_host.is_some_and(|host| *host != placement.host)
 }
