@@ -28,8 +28,11 @@ pub(crate) const TTL_MS: RangeInclusive<u64> = 1_000..=90 * 24 * 3_600_000;
 /// region, which sleeps while nobody uses it, no scheduled jobs, and no place in search engines.
 pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
     let CompiledApp { app, mut services, hosts, generated_secrets } = app;
-    // Reports and clean-ups would run twice.
-    services.retain(|_, spec| spec.schedule.is_none());
+    // A preview's schedules never fire, since reports and clean-ups would run twice. A job's release command is a part
+    // of the deploy. COMPAT(3a0bc0ae): before `manifest = 2`, previews leave that out too.
+    services.retain(|_, spec| {
+        spec.schedule.is_none() || spec.network_identity && !spec.release_command.is_empty()
+    });
     let shared = services.values().flat_map(|spec| &spec.shared_volumes);
     let volume_owners = Vec::from_iter(shared.map(|shared| shared.from.clone()));
     for (name, spec) in &mut services {

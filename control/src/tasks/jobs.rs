@@ -10,7 +10,7 @@ use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing, susp
 use crate::scheduler::{Load, Rejections, Requirements, Scheduler, Workload};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
-use crate::state::store::keys::RevisionKey;
+use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Placement, Revision, Service,
 };
@@ -257,6 +257,10 @@ impl JobSnapshot {
         self.open.extend(open.map(|job| (job.id.clone(), job.clone())));
         self.due.remove(&cluster);
         let Some(service) = store.get::<Service>(&cluster) else { return };
+        if store.get::<App>(AppKey(&cluster.org, &cluster.app)).is_some_and(|app| app.expires_ms.is_some()) {
+            // A preview has a cron job only for its release command.
+            return;
+        }
         // A singleton that replaces the schedule, or that the schedule replaces, must not overlap with a job.
         if is_schedule_replaced(store, &service)
             || !store.tails::<Placement>(&format!("{cluster}/")).is_empty()

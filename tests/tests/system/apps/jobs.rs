@@ -113,7 +113,7 @@ fn release_commands_run_in_their_order() {
                 "[service.{name}]\nrun = [\"true\"]\nschedule = \"0 0 29 2 *\"\nrelease_command = [\"sh\", \"-c\", \"{command}\"]\nenv.VERSION = \"{version}\"\n"
             )
         };
-        program_manifest("ordered", "cdg", &["sh", "-c", &serve])
+        program_manifest("ordered", "cdg", &["sh", "-c", &serve]).replace("manifest = 1", "manifest = 2")
             + "release_after = [\"migrate\"]\n"
             + &job(
                 "seed",
@@ -136,6 +136,9 @@ fn release_commands_run_in_their_order() {
     wait_until("the service that went first is rolled back", SOON, || log().ends_with("web3 seed3 web2 "));
     let refused = deploy(manifest(4, 0) + "release_after = [\"seed\"]\n", 2);
     assert!(refused.contains("would wait for itself"), "{refused}");
+    fs::write(folder.join("atoll.toml"), manifest(5, 0)).unwrap();
+    let _previewed = platform.atoll().run_in(&folder, &["deploy", "--preview", "trial"]).expect_code(0);
+    assert!(log().ends_with("migrate5 web5 seed5 "), "{}", log());
     let _deleted = platform.atoll().run(&["delete", "ordered"]).expect_code(0);
 }
 
