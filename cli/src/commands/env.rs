@@ -1,9 +1,8 @@
 //! `atoll env`
 
-use super::init::FILE;
 use super::rollout::wait_to_the_end;
 use super::secrets::{read_dotenv, read_text};
-use super::support::{busy_fix, named_or_here};
+use super::support::{app_of_this_folder, busy_fix, named_or_here};
 use super::{api, api_to_change, lists, warnings};
 use crate::api::{Api, encode};
 use crate::args::{EnvArgs, EnvCommand, EnvRolloutArgs, EnvScopeArgs, Global};
@@ -38,7 +37,7 @@ pub(super) async fn run(args: EnvArgs, global: &Global) -> Outcome {
             (to_set(from_arguments(&variables).await?, scope), rollout)
         }
         Some(EnvCommand::Import { file, scope, rollout }) => {
-            if let Some(path) = path_in_project(&file).filter(|_| Path::new(FILE).exists()) {
+            if let Some(path) = path_in_project(&file).filter(|_| app_of_this_folder().is_some()) {
                 out::note(&out::harmless(&format!(
                     "warning: a deploy may upload {path} with the app's files: move it away, or list it in .atollignore"
                 )));
