@@ -201,7 +201,7 @@ impl Preparation {
     pub(super) fn narrow(&mut self, manifest: &Manifest, service: Option<&ServiceName>, is_preview: bool) {
         if is_preview {
             // A preview never gets the app's secrets.
-            *self = Self::default();
+            *self = Self { commands: std::mem::take(&mut self.commands), ..Self::default() };
         } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
             self.secrets.values.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
             self.start_first.clear();
@@ -314,5 +314,21 @@ impl Preparation {
                  the previous ones: to go back, deploy the file with the previous values",
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_preview_runs_the_one_off_services_and_gets_no_secrets() {
+        let text = "manifest = 2\napp = \"shop\"\nregions.cdg.min = 1\nservice.web.image = \"a\"";
+        let manifest = atoll_manifest::parse(text, "atoll.toml", Path::new("/")).unwrap();
+        let mut preparation = Preparation { commands: vec!["web".to_owned()], ..Preparation::default() };
+        preparation.secrets.values.insert("key".to_owned(), "value".to_owned());
+        preparation.narrow(&manifest, None, true);
+        assert_eq!(Vec::from_iter(preparation.parameters()), ["run_release_commands=web"]);
     }
 }
