@@ -84,6 +84,7 @@ pub(crate) fn plan(
     }
     let scrubs = scrubs(org, preview, &restores);
     faults.extend(scrubs_in_use(org, preview, &scrubs));
+    faults.extend(preview.services.keys().filter_map(|service| unscrubbed_share(preview, service)));
     if !faults.is_empty() {
         return Err(DeployRejection::Invalid(faults));
     }
@@ -184,6 +185,19 @@ fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDe
         scrubs.extend(own.is_empty().then_some(scrub));
     }
     scrubs
+}
+
+/// Finds a scrub command that seems to cover a shared volume. It gets an empty one, and would succeed.
+fn unscrubbed_share(app: &CompiledApp, service: &ServiceName) -> Option<Fault> {
+    let has_scrub = |name| app.services.get(name).is_some_and(|spec| !spec.scrub_command.is_empty());
+    let owner = &app.services.get(service)?.shared_volumes.first()?.from;
+    (has_scrub(service) && !has_scrub(owner)).then(|| Fault {
+        field: format!("services.{service}.scrub_command"),
+        message: format!(
+            "it does not see the volumes of `{owner}`: give `{owner}` a `scrub_command` for their files, or `[\"true\"]` if \
+             they need none"
+        ),
+    })
 }
 
 /// Finds scrub commands whose volumes an instance would have already, because another command calls the service.
@@ -325,6 +339,17 @@ mod tests {
             Ok::<_, StoreError>(latest(change, &cluster, &region, &ServiceSpec::default()))
         });
         assert_eq!(chosen.await.unwrap().0.unwrap().kept[0].at_ms, 20);
+    }
+
+    #[test]
+    fn only_its_owner_scrubs_a_shared_volume() {
+        let (owner, mut sharer) = (service(Protocol::None, true, &[]), service(Protocol::Http, false, &[]));
+        sharer.shared_volumes.push(serde_json::from_str(r#"{ "from": "store", "name": "data" }"#).unwrap());
+        let is_refused = |owner: ServiceSpec| {
+            let app = serde_json::json!({ "app": "shop-pr", "services": { "store": owner, "web": sharer } });
+            unscrubbed_share(&serde_json::from_value(app).unwrap(), &"web".parse().unwrap()).is_some()
+        };
+        assert!(!is_refused(owner.clone()) && is_refused(ServiceSpec { scrub_command: Vec::new(), ..owner }));
     }
 
     #[test]

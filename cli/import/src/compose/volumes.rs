@@ -239,7 +239,8 @@ fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut 
     draft.tmpfs.push(path.to_owned());
     if path != "/tmp" {
         draft.service.settings.read_only = false;
-        let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be read-only";
+        let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be \
+                    read-only, and the image must have the folder";
         notes.lost(line, key, what);
     }
 }
