@@ -58,7 +58,7 @@ pub struct RequiredVariable {
     pub name: String,
     /// The file that requires it.
     pub source: &'static str,
-    /// What that file says about it.
+    /// Its description in that file; empty if there is none.
     pub description: String,
 }
 

@@ -187,8 +187,7 @@ fn staged_hosts(
     Ok((hosts, later))
 }
 
-/// Compares the app with what runs. Of changed services, a command can't call those that only get other rules for their
-/// callers.
+/// Finds the services that are new, that only get other `allow` rules, or that get a new volume.
 fn unavailable_services(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Unavailable {
     let mut unavailable = Unavailable::of_new(app);
     for (name, spec) in &app.services {

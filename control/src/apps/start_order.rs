@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Services = BTreeSet<ServiceName>;
 
-/// What others can't use until a deploy has updated it.
+/// The services that are unavailable to their dependents until a deploy has updated them.
 #[derive(Debug)]
 pub(super) struct Unavailable {
     /// The services that are new, or allow other callers.
