@@ -36,17 +36,7 @@ pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
     let shared = services.values().flat_map(|spec| &spec.shared_volumes);
     let volume_owners = Vec::from_iter(shared.map(|shared| shared.from.clone()));
     for (name, spec) in &mut services {
-        // No request would wake these for the work that depends on them.
-        if spec.protocol == Protocol::None || volume_owners.contains(name) {
-            spec.regions
-                .values_mut()
-                .for_each(|scale| *scale = Scale { min: scale.min.min(1), max: scale.max.min(1) });
-        } else if !spec.is_external() && spec.site.is_none() {
-            // Most of the time, nobody looks at it.
-            spec.regions.values_mut().for_each(|scale| *scale = Scale { min: 0, max: scale.max.min(1) });
-            spec.sleep_after_ms.get_or_insert(Scaling::SLEEP_AFTER_DEFAULT_MS);
-            spec.limits.hold_ms.get_or_insert(Scaling::HOLD_DEFAULT_MS);
-        }
+        scale_down(spec, volume_owners.contains(name));
         // An edge's port belongs to the app itself.
         spec.listeners.clear();
     }
@@ -108,6 +98,26 @@ pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
     });
     hosts.push(HostSpec { routes: rest.map(hidden).collect(), ..HostSpec::default() });
     CompiledApp { app, services, hosts, generated_secrets }
+}
+
+/// Leaves a service one instance in a region, which sleeps if it can.
+fn scale_down(spec: &mut ServiceSpec, owns_shared_volume: bool) {
+    // Replicas write a shared volume at once, so the preview's one instance may overlap with its successor too.
+    let has_replicas = spec.sole_writes().next().is_none();
+    for shared in spec.shared_volumes.iter_mut().filter(|shared| has_replicas && !shared.read_only) {
+        shared.concurrent_writes = true;
+    }
+    // No request would wake these for the work that depends on them.
+    if spec.protocol == Protocol::None || owns_shared_volume {
+        spec.regions
+            .values_mut()
+            .for_each(|scale| *scale = Scale { min: scale.min.min(1), max: scale.max.min(1) });
+    } else if !spec.is_external() && spec.site.is_none() {
+        // Most of the time, nobody looks at it.
+        spec.regions.values_mut().for_each(|scale| *scale = Scale { min: 0, max: scale.max.min(1) });
+        spec.sleep_after_ms.get_or_insert(Scaling::SLEEP_AFTER_DEFAULT_MS);
+        spec.limits.hold_ms.get_or_insert(Scaling::HOLD_DEFAULT_MS);
+    }
 }
 
 /// Refuses a new preview with the name of a deleted app. It would get that app's secrets and volumes, and remove them
@@ -209,6 +219,19 @@ mod tests {
             split,
             route(r#"{"to":"web","split":[{"to":"web","weight":9},{"select":"version = v2","weight":1}]}"#)
         );
+    }
+
+    #[test]
+    fn a_replicated_writer_of_a_shared_volume_can_have_a_preview() {
+        let text = r#"manifest = 2
+            app = "a"
+            regions.cdg.min = 1
+            service.store = { run = ["store"], volume = [{ name = "data" }] }
+            service.web = { run = ["web"], regions.cdg.min = 2, volume = [{ name = "data", from = "store" }] }"#;
+        let manifest = atoll_manifest::parse(text, "atoll.toml", std::path::Path::new("/"));
+        let mut web = manifest.expect("a manifest").compile().services.pop_last().expect("a service").1;
+        scale_down(&mut web, false);
+        assert!(web.sole_writes().next().is_some_and(|shared| shared.concurrent_writes));
     }
 
     #[test]
