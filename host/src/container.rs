@@ -292,7 +292,7 @@ impl Containers {
         first_id: Option<u32>,
     ) -> Result<(), ContainerError> {
         let (new, used) = (volume.source.clone(), volume.source.clone());
-        if spec.container.is_writable() && blocking(move || seed::is_new(&new)).await? {
+        if spec.seeds_volumes() && blocking(move || seed::is_new(&new)).await? {
             seed::seed(&self.engine()?, &seed_name(name), &image.reference, volume).await?;
         }
         blocking(move || owners::shift(&used, first_id)).await

@@ -84,7 +84,7 @@ pub(crate) struct Claim {
 pub(crate) enum VolumeAccess {
     /// Its owner alone: a program without a container.
     Owner,
-    /// Any user: a read-only container can't change owners.
+    /// Any user: a read-only container can't change owners, and its image gives none.
     Anybody,
     /// Whom the image and its entrypoint choose.
     Container,
@@ -94,7 +94,7 @@ impl VolumeAccess {
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.image {
             None => Self::Owner,
-            Some(_) if spec.container.is_writable() => Self::Container,
+            Some(_) if spec.seeds_volumes() => Self::Container,
             Some(_) => Self::Anybody,
         }
     }

@@ -18,5 +18,12 @@ services:
     depends_on: [writer]
     secrets: [token]
     environment: { FILES: /www/new /www/file /etc/setting.conf /run/secrets/token }
-volumes: { media: , seeded: }
+  hardened:
+    build: .
+    user: "70:70"
+    read_only: true
+    tmpfs: [/scratch]
+    volumes: ["own:/owned"]
+    environment: { WRITES: /scratch/new, FILES: /scratch /scratch/new /owned /owned/file /seeded/file }
+volumes: { media: , seeded: , own: }
 secrets: { token: { file: setting.conf } }

@@ -129,6 +129,7 @@ pub(crate) struct ContainerSettings {
     pub(crate) init: Option<bool>,
     pub(crate) shm_bytes: Option<u64>,
     pub(crate) disk_bytes: Option<u64>,
+    pub(crate) tmpfs: Vec<String>,
     pub(crate) mounts: Vec<Mount>,
 }
 

@@ -66,8 +66,6 @@ struct Draft {
     networks: BTreeSet<String>,
     /// The text of the files that it mounts.
     mounted_text: String,
-    /// The paths of its `tmpfs` mounts.
-    tmpfs: Vec<String>,
 }
 
 impl Draft {

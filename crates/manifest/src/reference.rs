@@ -151,9 +151,8 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                     place.replace('@', "@\ninstall = \"true\"")
                 }
                 "image" | "build" | "endpoints" | "discover" => place.replace("run = [\"./web\"]\n", ""),
-                "entrypoint" | "args" | "read_only" | "user" | "working_dir" | "stop_signal" | "init" => {
-                    place.replace("run = [\"./web\"]", "image = \"a.b/c\"")
-                }
+                "entrypoint" | "args" | "read_only" | "user" | "working_dir" | "stop_signal" | "init"
+                | "tmpfs" => place.replace("run = [\"./web\"]", "image = \"a.b/c\""),
                 "static" => place.replace("run = [\"./web\"]\n", ""),
                 "spa" | "keep_assets" => place.replace("run = [\"./web\"]", "static = \"dist\""),
                 "ports" => place.replace('@', "@\nport = 8080"),

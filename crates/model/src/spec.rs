@@ -475,12 +475,22 @@ impl ServiceSpec {
             ));
         }
         let mut paths: BTreeSet<String> = self.volumes.iter().map(Volume::path_in_container).collect();
-        paths.extend(["/tmp", "/run/secrets", "/etc/resolv.conf"].map(String::from));
+        paths.extend(self.shared_volumes.iter().map(|shared| shared.volume().path_in_container()));
+        paths.extend(["/run/secrets", "/etc/resolv.conf"].map(String::from));
+        let fault = |key, path: &String| (key, format!("something else is at `{path}` in the container"));
+        let taken = self.container.tmpfs.iter().find(|path| !paths.insert((*path).clone()));
+        faults.extend(taken.map(|path| fault("tmpfs", path)));
+        paths.insert("/tmp".to_owned());
         let taken = self.container.mounts.iter().find(|mount| !paths.insert(mount.path.clone()));
-        faults.extend(
-            taken.map(|mount| ("mount", format!("something else is at `{}` in the container", mount.path))),
-        );
+        faults.extend(taken.map(|mount| fault("mount", &mount.path)));
         faults
+    }
+
+    /// Whether a new volume gets the files and the owner that its image has at its path.
+    /// COMPAT(3a0bc0ae): before `manifest = 2`, those of a read-only container are empty, and any user may write them.
+    #[must_use]
+    pub fn seeds_volumes(&self) -> bool {
+        self.image.is_some() && (self.container.is_writable() || self.network_identity)
     }
 
     /// The limit for the folder and the `/tmp` of a program without a container.

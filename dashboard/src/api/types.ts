@@ -795,6 +795,8 @@ export type ContainerSpec = {
   shm_bytes?: number | null;
   /** Replaces the image's `STOPSIGNAL`. */
   stop_signal?: string | null;
+  /** Folders that are in memory, each as large as `/dev/shm`. */
+  tmpfs?: string[];
   /** Replaces the image's `USER`: `NAME`, `UID` or `UID:GID`. */
   user?: string | null;
   /** Replaces the image's `WORKDIR`. */

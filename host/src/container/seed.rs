@@ -82,7 +82,7 @@ fn move_in(staged: &Path, folder: &Path) -> io::Result<()> {
         fs::rename(entry.path(), folder.join(entry.file_name()))?;
     }
     chown(folder, Some(facts.uid()), Some(facts.gid()))?;
-    fs::set_permissions(folder, Permissions::from_mode(facts.mode() & 0o1777))?;
+    fs::set_permissions(folder, Permissions::from_mode(facts.mode() & 0o3777))?;
     fs::remove_dir(staged)?;
     fs::File::open(folder)?.sync_all()
 }

@@ -23,6 +23,7 @@ const ROOT_CAPABILITIES: [&str; 9] =
     ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"];
 /// The kernel refuses to run a file with a capability that the container lacks, and web servers have this one.
 const BIND_CAPABILITY: &str = "NET_BIND_SERVICE";
+const TMPFS_OPTIONS: &str = "rw,nosuid,nodev,mode=1777";
 /// Programs that must be process 1 themselves.
 const INIT_PROGRAMS: [&str; 3] = ["init", "s6-svscan", "systemd"];
 
@@ -143,6 +144,10 @@ pub(super) fn creation(
         add_tmp(&mut host);
     }
     let shm_default = spec.resources.memory_bytes.unwrap_or(ContainerSpec::SHM_BYTES_DEFAULT);
+    for path in &container.tmpfs {
+        let bytes = container.shm_bytes.unwrap_or(shm_default);
+        host["Tmpfs"][path] = json!(format!("{TMPFS_OPTIONS},size={bytes}"));
+    }
     if let Some(bytes) = container.shm_bytes.or_else(|| is_writable.then_some(shm_default)) {
         host["ShmSize"] = json!(bytes);
     }
@@ -165,7 +170,7 @@ pub(super) fn creation(
 
 /// Adds a `/tmp` in memory to a request's `HostConfig`.
 pub(super) fn add_tmp(host: &mut Value) {
-    host["Tmpfs"] = json!({ "/tmp": "rw,nosuid,nodev,mode=1777" });
+    host["Tmpfs"]["/tmp"] = json!(TMPFS_OPTIONS);
 }
 
 fn mount(mount: &Mount) -> Value {

@@ -27,7 +27,7 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
             |variable| if let Setting::Text(path) = &variable.value { Some(join("/", path)) } else { None },
         );
     let own = named_in_command(draft).or(own);
-    let mounts = || service.volumes.iter().map(|volume| &volume.path).chain(&draft.tmpfs);
+    let mounts = || service.volumes.iter().map(|volume| &volume.path).chain(&service.settings.tmpfs);
     let (path, is_mounted) =
         match own.as_deref().filter(|own| !is_within(own, folder.path) || !folder.is_certain) {
             Some(own) => (own, mounts().any(|mounted| is_within(own, mounted))),

@@ -106,6 +106,7 @@ fn command_in(owner: &Draft, job: &Draft) -> Option<Vec<String>> {
         && own.folder == other.folder
         && place(own) == place(other)
         && extra_variables(other, own).is_empty()
+        && other.settings.tmpfs.iter().all(|path| own.settings.tmpfs.contains(path))
         && other.settings.mounts.iter().all(|mount| own.settings.mounts.contains(mount));
     if !is_alike || !own.release_command.is_empty() {
         return None;

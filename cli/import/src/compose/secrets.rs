@@ -21,6 +21,10 @@ const BEFORE_PASSWORD: [&str; 8] = [
     "--auth ",
 ];
 
+/// How scripts in Python, JavaScript, Ruby and PHP read a variable.
+const ENVIRONMENT_LOOKUPS: [&str; 6] =
+    ["os.environ", "os.getenv(", "process.env.", "ENV[", "ENV.fetch(", "getenv("];
+
 /// Replaces the secrets in variables and commands by markers.
 pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
     // Whole values first: their variables give the better names.
@@ -84,7 +88,10 @@ fn hide_in_words(words: &mut [String], name: &str, table: &mut SecretTable) {
 
 /// Whether a text is a value itself, and not a variable, a path, an option or a secret that is hidden already.
 fn is_literal(value: &str) -> bool {
-    !value.is_empty() && !value.starts_with(['$', '`', '-', '/', '{', '%']) && !value.contains(is_marker)
+    !value.is_empty()
+        && !value.starts_with(['$', '`', '-', '/', '{', '%'])
+        && !value.contains(is_marker)
+        && !ENVIRONMENT_LOOKUPS.iter().any(|lookup| value.starts_with(lookup))
 }
 
 /// Hides the passwords of URLs, connection strings and options.

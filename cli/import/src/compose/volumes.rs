@@ -7,7 +7,7 @@ use crate::app::{Container, Mount, Volume};
 use crate::folder::{is_within, join};
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
-use atoll_model::container::FileMount;
+use atoll_model::container::{ContainerSpec, FileMount};
 
 /// Words in the paths of folders that programs write to.
 const DATA: [&str; 16] = [
@@ -31,6 +31,8 @@ const DATA: [&str; 16] = [
 /// Folders of the host that no volume can stand for.
 const SYSTEM: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc", "/lib", "/usr", "/var/lib/docker"];
+const TMPFS_OPTIONS: &str =
+    "a `tmpfs` takes no options: every user can write it, and it is as large as `/dev/shm`";
 /// Maximum length of the text that is kept of a service's mounted files.
 const MOUNTED_BYTES_MAX: usize = 1024 * 1024;
 
@@ -83,7 +85,11 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>
     }
     let key = fields.path_of("tmpfs");
     for LocatedText { text, line } in fields.take("tmpfs").map(Node::into_texts).unwrap_or_default() {
-        tmpfs(draft, (line, &key), &join("/", text.split(':').next().unwrap_or_default()), notes);
+        let (path, options) = text.split_once(':').unwrap_or((&text, ""));
+        tmpfs(draft, (line, &key), &join("/", path), notes);
+        if !options.is_empty() {
+            notes.lost(line, &key, TMPFS_OPTIONS);
+        }
     }
 }
 
@@ -115,8 +121,7 @@ fn long(item: Node, key: &str, notes: &mut Notes) -> Attachment {
     volume.finish_except("x-", &known, notes);
     fields.refuse(&[("image", part)], notes);
     // These say how Docker shares a folder of its machine.
-    let known =
-        [("bind", ""), ("consistency", ""), ("tmpfs", "the folder has no size limit or mode of its own")];
+    let known = [("bind", ""), ("consistency", ""), ("tmpfs", TMPFS_OPTIONS)];
     fields.finish_except("x-", &known, notes);
     Attachment { line, kind, source, path, is_read_only }
 }
@@ -236,11 +241,15 @@ fn add_volume(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<
 }
 
 fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut Notes) {
-    draft.tmpfs.push(path.to_owned());
-    if path != "/tmp" {
-        draft.service.settings.read_only = false;
-        let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be \
-                    read-only, and the image must have the folder";
-        notes.lost(line, key, what);
+    let service = &mut draft.service;
+    let is_taken = service.volumes.iter().any(|volume| volume.path == path);
+    if ContainerSpec::tmpfs_fault(path).is_some() || is_taken || path == "/run/secrets" {
+        notes.lost(
+            line,
+            key,
+            format!("no `tmpfs` can be mounted at `{path}`; `shm_size` sets the size of `/dev/shm`"),
+        );
+    } else if !service.settings.tmpfs.iter().any(|known| known == path) {
+        service.settings.tmpfs.push(path.to_owned());
     }
 }

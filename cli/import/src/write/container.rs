@@ -14,7 +14,9 @@ pub(super) fn keys(service: &Service, options: &Options<'_>) -> String {
         None => return String::new(),
     };
     let settings = &service.settings;
-    for (key, words) in [("entrypoint", &settings.entrypoint), ("args", &settings.args)] {
+    for (key, words) in
+        [("entrypoint", &settings.entrypoint), ("args", &settings.args), ("tmpfs", &settings.tmpfs)]
+    {
         if !words.is_empty() {
             let _ = writeln!(text, "{key} = {}", list(words));
         }

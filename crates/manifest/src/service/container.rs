@@ -9,7 +9,7 @@ use atoll_model::container::{ContainerSpec, FileMount};
 use atoll_model::size::parse_size;
 use atoll_model::{ServiceSpec, Volume};
 
-const KEYS: &[&str] = &["entrypoint", "args", "read_only", "user", "working_dir", "init", "mount"];
+const KEYS: &[&str] = &["entrypoint", "args", "read_only", "user", "working_dir", "init", "tmpfs", "mount"];
 const RESOURCE_KEYS: &[&str] = &["shm"];
 
 pub(super) fn read(
@@ -56,6 +56,11 @@ pub(super) fn read(
         init,
         disk_bytes,
         shm_bytes,
+        tmpfs: service
+            .list("tmpfs", FileMount::COUNT_MAX, problems)
+            .into_iter()
+            .map(|(path, _)| without_last_slash(path))
+            .collect(),
         mounts: mounts.iter().filter_map(|table| read_mount(table, problems)).collect(),
         healthcheck: None,
     }
@@ -138,6 +143,9 @@ mod tests {
             ("image = \"a\"\nread_only = true\nresources = { disk = \"1GiB\" }", "no writable layer"),
             ("image = \"a\"\nmount = [{ source = \"../x\", path = \"/x\" }]", "below the manifest's folder"),
             ("image = \"a\"\nmount = [{ source = \"x\" }]", "both keys"),
+            ("image = \"a\"\ntmpfs = [\"run\"]", "absolute path"),
+            ("image = \"a\"\ntmpfs = [\"/dev/shm\"]", "belong to the engine"),
+            ("image = \"a\"\ntmpfs = [\"/x\"]\nvolume = [{ name = \"x\", path = \"/x\" }]", "something else"),
             ("image = \"a\"\nmount = [{ source = \"x\", path = \"/tmp\" }]", "something else"),
         ] {
             let found = container(keys).unwrap_err();

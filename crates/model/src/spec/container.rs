@@ -38,6 +38,9 @@ pub struct ContainerSpec {
     /// The size of `/dev/shm`, in bytes. Default: its memory limit, or 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shm_bytes: Option<u64>,
+    /// Folders that are in memory, each as large as `/dev/shm`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tmpfs: Vec<String>,
     /// Files of its bundle that it can read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<FileMount>,
@@ -114,6 +117,13 @@ impl ContainerSpec {
         self.is_writable().then(|| self.disk_bytes.unwrap_or(Self::DISK_BYTES_DEFAULT))
     }
 
+    /// Why a folder can't be a `tmpfs`.
+    #[must_use]
+    pub fn tmpfs_fault(path: &str) -> Option<&'static str> {
+        let is_of_kernel = matches!(path.split('/').nth(1), Some("dev" | "proc" | "sys"));
+        Volume::path_fault(path).or(is_of_kernel.then_some("`/dev`, `/proc` and `/sys` belong to the engine"))
+    }
+
     /// All its strings.
     pub fn texts(&self) -> impl Iterator<Item = &String> {
         let words = self.entrypoint.iter().chain(&self.args).flatten();
@@ -122,7 +132,7 @@ impl ContainerSpec {
             CheckKind::Exec { run } => run.as_slice(),
             _ => &[],
         });
-        words.chain(&self.user).chain(&self.working_dir).chain(mounts).chain(check)
+        words.chain(&self.user).chain(&self.working_dir).chain(&self.tmpfs).chain(mounts).chain(check)
     }
 
     /// What is wrong with it, each with its key in a manifest.
@@ -174,6 +184,7 @@ impl ContainerSpec {
                 "it is empty and drops the image's `CMD`, so `args` must name the program",
             ),
             (self.mounts.len() <= FileMount::COUNT_MAX, "mount", &mounts),
+            (self.tmpfs.len() <= FileMount::COUNT_MAX, "tmpfs", &mounts),
             (
                 self.healthcheck.as_ref().is_none_or(is_check),
                 "healthcheck",
@@ -187,7 +198,8 @@ impl ContainerSpec {
                 FileMount::source_fault(&mount.source).or_else(|| Volume::path_fault(&mount.path))?,
             ))
         });
-        broken.chain(of_mounts).map(|(key, what)| (key, what.to_owned())).collect()
+        let of_tmpfs = self.tmpfs.iter().find_map(|path| Some(("tmpfs", Self::tmpfs_fault(path)?)));
+        broken.chain(of_mounts).chain(of_tmpfs).map(|(key, what)| (key, what.to_owned())).collect()
     }
 }
 

@@ -81,6 +81,19 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             if spec.image.is_some() { spec.container.read_only } else { Some(false) }
         }),
     }
+    "tmpfs" {
+        example: r#"tmpfs = ["/run"]"#,
+        default: "none",
+        text: "Folders of a container that are in memory, each as large as its `/dev/shm`. They are writable also with \
+            `read_only`",
+        restarts: fields!(container.tmpfs),
+        needs: &[Requirement {
+            feature: Feature("container-tmpfs"),
+            scope: Scope::OwnHosts,
+            field: "tmpfs",
+            is_used: |spec| !spec.container.tmpfs.is_empty(),
+        }],
+    }
     "static" {
         example: r#"static = "dist""#,
         default: "none",
