@@ -73,6 +73,7 @@ mod support;
 pub(crate) mod suspension;
 mod tokens;
 mod top;
+mod undeployed;
 mod upload;
 mod usage;
 mod volumes;

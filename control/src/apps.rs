@@ -57,6 +57,7 @@ pub(crate) mod seeding;
 mod start;
 mod start_order;
 pub(crate) mod suspension;
+pub(crate) mod undeployed;
 mod undo;
 pub(crate) mod validate;
 pub(crate) mod variables;
@@ -343,8 +344,8 @@ fn is_old(all: &[Revision], revision: &Revision) -> bool {
     newer >= if revision.failed { FAILED_KEPT } else { REVISIONS_KEPT }
 }
 
-/// Removes what an app owns except its last deploy, which shows how the removal ended. Its secrets stay unless it was
-/// deleted: after a first deploy that failed, the next one needs them.
+/// Removes what an app owns except its last deploy, which shows how the removal ended. Its secrets and builds stay unless
+/// it was deleted: after a first deploy that failed, the next one needs them.
 fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
     let prefix = format!("{org}/{app}/");
     for service in change.list::<Service>(&prefix) {
@@ -353,7 +354,11 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     for revision in change.list::<Revision>(&prefix) {
         change.remove::<Revision>(RevisionKey(&revision.cluster, &revision.id));
     }
-    jobs::forget(change, &prefix);
+    let stored = change.get::<App>(AppKey(org, app));
+    let removal = stored.as_ref().and_then(|stored| pending::removal(change, stored));
+    for job in change.list::<Job>(&prefix).iter().filter(|job| job.build.is_none() || removal.is_some()) {
+        jobs::remove(change, job);
+    }
     history::forget(change, org, app);
     previous_secrets::collect(change, org, app)?;
     for domain in domain_ownership::of_app(change, org, app) {
@@ -361,9 +366,9 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     }
     change.remove::<AppPurges>(&format!("{org}/{app}"));
     change.undesire(Kind::PURGES, "", &format!("{org}/{app}"));
-    if let Some(stored) = change.get::<App>(AppKey(org, app)) {
-        if let Some(removal) = pending::removal(change, &stored) {
-            secrets::forget_app(change, &stored, removal.started_ms)?;
+    if let Some(stored) = stored {
+        if let Some(removal) = removal {
+            secrets::forget_app(change, (org, app), stored.expires_ms.is_some(), removal.started_ms)?;
         }
         if stored.expires_ms.is_some() {
             // Nobody comes back to the data of a preview.

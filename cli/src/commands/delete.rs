@@ -1,7 +1,7 @@
 //! `atoll delete`
 
 use super::rollout::wait;
-use super::{api_to_change, app_or_here};
+use super::{api_to_change, app_or_here, undeployed};
 use crate::api::{Api, encode};
 use crate::args::{DeleteArgs, Global};
 use crate::failure::{Failure, Outcome};
@@ -14,7 +14,7 @@ use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::VolumesView;
 use atoll_os::clock::unix_ms;
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::io::IsTerminal;
 
 pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
@@ -28,13 +28,30 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
     let app = app_or_here(args.app)?;
     let api = api_to_change(global)?;
     note_volumes(&api, &app).await;
+    let is_undeployed = undeployed::find(&api, &app).await.is_some();
     if on_terminal && !args.yes {
-        let what = what_goes(&api, &app).await?;
+        let what = match is_undeployed {
+            true => format!("{} is not deployed, but may have variables and secrets", out::harmless(&app)),
+            false => what_goes(&api, &app).await?,
+        };
         if !super::support::agreed(&format!("{what}; delete it?"))? {
             return Err(Failure::failed("nothing was changed"));
         }
     }
-    delete(&api, &app, args.no_wait, global).await
+    let deploy = match is_undeployed {
+        true => undeployed::delete(&api, &app).await.map(|()| Value::Null)?,
+        false => delete(&api, &app, args.no_wait).await?,
+    };
+    let (shown, is_pending) = (out::harmless(&app), args.no_wait && !is_undeployed);
+    out::note(&if is_pending {
+        format!("removal of {shown} accepted")
+    } else {
+        format!("{shown} is deleted")
+    });
+    if global.output == Format::Json {
+        out::json(&json!({ "app": app, "deploy": deploy }));
+    }
+    Ok(())
 }
 
 /// Says how much a lost host would cost afterwards, while a last backup is still possible.
@@ -53,21 +70,14 @@ async fn note_volumes(api: &Api, app: &str) {
     }
 }
 
-/// Deletes an app and waits until all its instances and jobs have stopped.
-async fn delete(api: &Api, app: &str, no_wait: bool, global: &Global) -> Outcome {
+/// Deletes an app and waits until all its instances and jobs have stopped. Returns the id of that deploy.
+async fn delete(api: &Api, app: &str, no_wait: bool) -> Outcome<Value> {
     let answer = api.change(Method::DELETE, &format!("/v1/apps/{}", encode(app)), None).await?;
-    let shown = out::harmless(app);
-    if no_wait {
-        out::note(&format!("removal of {shown} accepted"));
-    } else {
+    if !no_wait {
         let last = wait(api, &watch::deploy_id(&answer)?, app).await?;
         watch::outcome(&decode(&last)?, app)?;
-        out::note(&format!("{shown} is deleted"));
     }
-    if global.output == Format::Json {
-        out::json(&json!({ "app": app, "deploy": answer["deploy"] }));
-    }
-    Ok(())
+    Ok(answer["deploy"].clone())
 }
 
 /// Describes what is deleted along with an app.

@@ -61,7 +61,9 @@ async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<Vec<Requi
             return Err(Failure::failed(format!(
                 "the app `{app}` exists already, and this project would replace it"
             ))
-            .fix("choose another name with `atoll launch NAME`"));
+            .fix(format!(
+                "choose another name with `atoll launch NAME`, or replace it with `atoll launch {app}`"
+            )));
         }
         Some(app) => out::note(&format!("warning: this project replaces the existing app `{app}`")),
         None => {}

@@ -209,6 +209,9 @@ pub(super) async fn run(list: &List, app: Option<String>, global: &Global) -> Ou
     for_people(&mut rows);
     out::table(list.columns, &rows, list.empty);
     warnings.iter().for_each(|warning| out::note(warning));
+    if list.path == APPS.path {
+        super::undeployed::note_all(&api).await;
+    }
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! `atoll status`
 
-use super::{api, lists};
+use super::{api, lists, undeployed};
 use crate::api::encode;
 use crate::args::{Global, StatusArgs};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::apps::AppStatus;
 use atoll_api_types::decode;
@@ -15,7 +15,13 @@ pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
         return lists::run(lists::apps(false), None, global).await;
     };
     let api = api(global)?;
-    let mut status = api.get(&format!("/v1/status/{}", encode(&app))).await?;
+    let mut status = match api.get(&format!("/v1/status/{}", encode(&app))).await {
+        Err(failure) if failure.exit == Exit::Failed => match undeployed::find(&api, &app).await {
+            Some(undeployed) => return Err(undeployed::failure(&api, undeployed).await),
+            None => return Err(failure),
+        },
+        status => status?,
+    };
     if !status.is_object() {
         return Err(Failure::failed("the API's response is not a status"));
     }

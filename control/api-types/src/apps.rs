@@ -1,6 +1,7 @@
 //! Apps, their services, revisions and instances.
 
 use crate::deploys::DeployStatus;
+use crate::jobs::JobView;
 use crate::states::{DeployState, InstanceState};
 use atoll_doctor::external::RegionHealth;
 use atoll_model::{HostSpec, ServiceSpec};
@@ -15,6 +16,16 @@ pub struct AppSummary {
     pub app: AppView,
     /// The running or last deploy.
     pub last_deploy: Option<DeploySummary>,
+}
+
+/// An app that has never run. It has the later one of its last build and its last deploy.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct UndeployedApp {
+    pub app: String,
+    /// `/v1/jobs/{id}` has its output.
+    pub build: Option<JobView>,
+    /// It has failed.
+    pub deploy: Option<DeployStatus>,
 }
 
 /// The outcome of a deploy, without its progress.

@@ -18,7 +18,7 @@ pub fn may_request(method: &str, path: &str) -> bool {
             | ("POST", ["apps", _, "rollback" | "cancel" | "purges" | "restart"])
             | ("POST", ["apps", _, "services", _, "release" | "jobs" | "backups"])
             | ("PATCH", ["apps", _, "variables"] | ["apps", _, "services", _, "scale"])
-            | ("DELETE", ["jobs" | "volumes" | "members" | "nodes", _])
+            | ("DELETE", ["jobs" | "volumes" | "members" | "nodes" | "undeployed-apps", _])
             | ("POST", ["backups", _, "restore"] | ["volumes", _, "use"])
             | ("POST", ["invitations"] | ["members", _, "unblock"])
             | ("PUT" | "DELETE", ["nodes" | "regions", _, "drain"])

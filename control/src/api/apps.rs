@@ -18,6 +18,7 @@ pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;
 pub(super) mod streams;
+pub(super) mod undeployed;
 pub(super) mod variables;
 pub(super) mod volume_moves;
 pub(super) mod volumes;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The label of `atoll add`. Other programs might send mail or join a cluster with a copy of their data.
 pub(super) const DATABASE_LABEL: &str = "database";
-const CALLER: &str = "backup verification";
+pub(super) const CALLER: &str = "backup verification";
 /// The time after which the preview is removed, whatever has become of its test.
 const TTL_MS: u64 = 6 * 3_600_000;
 

@@ -14,7 +14,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::secret::SECRET_BYTES_MAX;
-use atoll_model::{AppName, ClusterName, ObjectId, SecretName, ServiceName};
+use atoll_model::{AppName, ClusterName, ObjectId, OrgName, SecretName, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a secret was not changed.
@@ -165,13 +165,18 @@ pub(crate) fn remove(
 }
 
 /// Removes the secrets of an app that is deleted. They stay if its volumes or backups do, whose data may need them.
-pub(super) fn forget_app(change: &mut Change<'_>, app: &App, deleted_ms: u64) -> Result<(), StoreError> {
-    let prefix = format!("{}/{}/", app.org, app.app);
+pub(super) fn forget_app(
+    change: &mut Change<'_>,
+    (org, app): (&OrgName, &AppName),
+    is_preview: bool,
+    deleted_ms: u64,
+) -> Result<(), StoreError> {
+    let prefix = format!("{org}/{app}/");
     let has_data =
         !change.list::<VolumeSet>(&prefix).is_empty() || !change.list::<Backups>(&prefix).is_empty();
-    if app.expires_ms.is_some() || !has_data {
+    if is_preview || !has_data {
         // One that was set while the removal waited for a host is for the next deploy.
-        forget(change, app, |secret| secret.set_ms <= deleted_ms);
+        forget(change, (org, app), |secret| secret.set_ms <= deleted_ms);
         return Ok(());
     }
     change
@@ -182,12 +187,12 @@ pub(super) fn forget_app(change: &mut Change<'_>, app: &App, deleted_ms: u64) ->
 
 /// Removes the secrets that were generated for an app.
 pub(super) fn forget_generated(change: &mut Change<'_>, app: &App) {
-    forget(change, app, |secret| secret.is_generated);
+    forget(change, (&app.org, &app.app), |secret| secret.is_generated);
 }
 
-fn forget(change: &mut Change<'_>, app: &App, is_meant: impl Fn(&Secret) -> bool) {
-    for secret in change.list::<Secret>(&format!("{}/{}/", app.org, app.app)).into_iter().filter(is_meant) {
-        change.remove::<Secret>(&Secret::tail(&app.org, Some(&app.app), &secret.name));
+fn forget(change: &mut Change<'_>, (org, app): (&OrgName, &AppName), is_meant: impl Fn(&Secret) -> bool) {
+    for secret in change.list::<Secret>(&format!("{org}/{app}/")).into_iter().filter(is_meant) {
+        change.remove::<Secret>(&Secret::tail(org, Some(app), &secret.name));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Periodic work: renews certificates and keys, and removes what has expired.
 
 use crate::api;
+use crate::apps::undeployed::REMAINS_KEPT_MS;
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
 use crate::config::Config;
@@ -26,9 +27,6 @@ const TICKET_KEYS_EVERY: Duration = Duration::from_secs(600);
 
 /// Time between two warnings about expiring uploaded certificates.
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3_600);
-
-/// How long ended deploys of removed apps, and used or expired join tokens, are kept.
-const REMAINS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Renews public certificates and removes expired objects.
 pub(super) async fn run(

@@ -3457,6 +3457,15 @@ export type Turn = {
   services: ServiceTop[];
 };
 
+/** An app that has never run. It has the later one of its last build and its last deploy. */
+export type UndeployedApp = {
+  app: string;
+  /** `/v1/jobs/{id}` has its output. */
+  build?: JobView | null;
+  /** It has failed. */
+  deploy?: DeployStatus | null;
+};
+
 /** A difference to earlier days. */
 export type Unusual = {
   /** The figures of this hour and of earlier days, in a sentence. */

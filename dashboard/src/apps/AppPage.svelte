@@ -1,6 +1,6 @@
 <script lang="ts">
   import { poll } from "../api/live.svelte";
-  import type { AppStatus } from "../api/types";
+  import type { AppStatus, UndeployedApp } from "../api/types";
   import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
   import { route } from "../shell/route.svelte";
@@ -9,8 +9,9 @@
   import External from "../ui/External.svelte";
   import Loaded from "../ui/Loaded.svelte";
   import Tabs from "../ui/Tabs.svelte";
-  import { stateOf } from "./status";
+  import { stateOf, stateOfUndeployed } from "./status";
   import { tabsOf } from "./tabs";
+  import UndeployedPage from "./UndeployedPage.svelte";
 
   let { app }: { app: string } = $props();
 
@@ -22,6 +23,9 @@
   const tab = $derived(tabs.find(({ href }) => href === `#${route.path}`));
   const section = $derived(sections.find(({ label }) => label === tab?.section));
   const resource = poll<AppStatus>(() => `/v1/status/${app}`, 1500);
+  const isUnknown = $derived(resource.error?.status === 404);
+  const attempt = poll<UndeployedApp>(() => (isUnknown ? `/v1/undeployed-apps/${app}` : undefined), 1500);
+  const undeployed = $derived(attempt.error?.status === 404 ? undefined : attempt.data);
 </script>
 
 <div class="row">
@@ -29,24 +33,30 @@
   {#if resource.data && !resource.error}
     <Badge state={stateOf(resource.data)} />
     {#each resource.data.urls as url}<External {url} />{/each}
+  {:else if undeployed}
+    <Badge state={stateOfUndeployed(undeployed)} />
   {/if}
 </div>
-<Loaded {resource}>
-  {#snippet children(status)}
-    <Tabs label="App" tabs={sections} current={section?.href} />
-    {#if section && section.tabs.length > 1}<Tabs
-        secondary
-        label={section.label}
-        tabs={section.tabs}
-        current={tab?.href}
-      />{/if}
-    {#if tab}
-      <tab.View {app} {status} />
-    {:else}
-      <Empty text="There is no such page, or your token may not see it." />
-    {/if}
-  {/snippet}
-</Loaded>
+{#if undeployed}
+  <UndeployedPage {undeployed} />
+{:else}
+  <Loaded {resource}>
+    {#snippet children(status)}
+      <Tabs label="App" tabs={sections} current={section?.href} />
+      {#if section && section.tabs.length > 1}<Tabs
+          secondary
+          label={section.label}
+          tabs={section.tabs}
+          current={tab?.href}
+        />{/if}
+      {#if tab}
+        <tab.View {app} {status} />
+      {:else}
+        <Empty text="There is no such page, or your token may not see it." />
+      {/if}
+    {/snippet}
+  </Loaded>
+{/if}
 
 <style>
   div {

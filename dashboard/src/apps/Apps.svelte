@@ -11,6 +11,7 @@
   import Table from "../ui/Table.svelte";
   import AppCells, { APP_COLUMNS } from "./AppCells.svelte";
   import PermittedApp from "./PermittedApp.svelte";
+  import UndeployedApps from "./UndeployedApps.svelte";
 
   const rights = useRights();
   const listed = poll<AppSummary[]>(() => (rights.allApps ? "/v1/apps" : undefined), 5000);
@@ -50,6 +51,7 @@
       </Card>
     {/snippet}
   </Loaded>
+  <UndeployedApps />
 {:else}
   <Card title={plural(rights.apps.length, "app")} hint="Your token is limited to these.">
     <Table label="Apps" columns={APP_COLUMNS} rows={rights.apps} key={(app) => app} empty="">

@@ -6,10 +6,10 @@
   const EFFECT =
     "Its instances stop, and its domains are no longer served. Volumes and backups stay, unless it is a preview. If none stay, its secrets are deleted too.";
 
-  let { app }: { app: string } = $props();
+  let { app, collection = "apps" }: { app: string; collection?: "apps" | "undeployed-apps" } = $props();
 
   async function change(key: string) {
-    await remove(`/v1/apps/${app}`, key);
+    await remove(`/v1/${collection}/${app}`, key);
     // The list shows it as `deleting` until it is gone.
     location.hash = "#/apps";
   }

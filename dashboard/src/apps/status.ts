@@ -1,4 +1,4 @@
-import type { AppStatus, DeploySummary, ServiceView } from "../api/types";
+import type { AppStatus, DeploySummary, ServiceView, UndeployedApp } from "../api/types";
 
 /** What every tab of an app gets. */
 export interface TabProps {
@@ -8,6 +8,11 @@ export interface TabProps {
 
 export const servicesOf = (status: AppStatus) => status.services.map(({ service }) => service);
 export const regionsOf = (status: AppStatus) => status.services.flatMap(({ regions }) => Object.keys(regions));
+
+export function stateOfUndeployed({ build }: UndeployedApp): string {
+  if (build && !build.ended_ms) return "building";
+  return build?.result ? "built" : "failed";
+}
 
 export function stateOf({ deploy, services }: { deploy?: DeploySummary | null; services: ServiceView[] }): string {
   // A deletion that has failed for an unreachable host still goes on.

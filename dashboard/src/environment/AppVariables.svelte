@@ -9,7 +9,13 @@
   import Table, { withActions } from "../ui/Table.svelte";
   import When from "../ui/When.svelte";
 
-  let { app, ondeploy }: { app: string; ondeploy: (accepted?: { deploy: string }) => void } = $props();
+  interface Props {
+    app: string;
+    ondeploy: (accepted?: { deploy: string }) => void;
+    isDeployed?: boolean;
+  }
+
+  let { app, ondeploy, isDeployed = true }: Props = $props();
 
   const rights = useRights();
   const resource = poll<SecretView[]>(() => `/v1/apps/${app}/secrets`, 5000);
@@ -23,7 +29,7 @@
 {#snippet setter(label: string, name = "")}
   <Confirm
     {label}
-    submit="Save and deploy"
+    submit={isDeployed ? "Save and deploy" : "Save"}
     question="Set a variable of {app}"
     effect="The services that get it restart. It overrides the manifest's variable of this name, also in later deploys."
     change={(key, field) => edit({ set: { [field("name")]: field("value") } }, key)}

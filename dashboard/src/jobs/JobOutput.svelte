@@ -11,7 +11,9 @@
   import Reveal from "../ui/Reveal.svelte";
   import { endOf } from "./job";
 
-  const id = $derived(route.query.job);
+  let { fallback }: { fallback?: string } = $props();
+
+  const id = $derived(route.query.job ?? fallback);
   const resource = poll<JobReport>(() => id && `/v1/jobs/${encodeURIComponent(id)}`, 1500);
   const app = $derived(resource.data?.app);
 </script>
@@ -21,7 +23,7 @@
     {#snippet children(job)}
       <Reveal>
         <Card title="Output of {shortId(job.id)}" hint={job.ended_ms ? "Up to its last 100 lines." : undefined}>
-          {#snippet actions()}<a href={route.with({ job: undefined })}>Hide</a>{/snippet}
+          {#snippet actions()}{#if route.query.job}<a href={route.with({ job: undefined })}>Hide</a>{/if}{/snippet}
           <div class="row" role="status"><Badge state={job.state} />{endOf(job)}</div>
           {#if job.output.length}<pre>{job.output.map(({ line }) => line).join("\n")}</pre>{/if}
         </Card>

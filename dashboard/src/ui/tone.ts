@@ -11,6 +11,7 @@ export interface Outcome {
 const STATES: [Tone, string[]][] = [
   ["good", ["healthy", "done", "valid", "served", "promoted", "ok", "current", "alive", "active", "used"]],
   ["accent", ["running", "serving", "starting", "placed", "deploying", "restoring", "moving", "invited"]],
+  ["accent", ["building"]],
   ["warn", ["degraded", "draining", "paused", "pending", "expiring", "warning", "unknown", "unusual", "aborted"]],
   ["warn", ["stale", "empty", "drained", "detached", "deleting", "removing"]],
   ["bad", ["missing", "outdated", "conflict", "blocked"]],

@@ -34,6 +34,7 @@ pub(crate) mod starting_and_stopping;
 pub(crate) mod static_sites;
 pub(crate) mod stock_images;
 pub(crate) mod templates;
+mod undeployed;
 mod under_load;
 mod undone_deploys;
 mod variables;

@@ -63,7 +63,7 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
     api.store.get::<Revision>(RevisionKey(&job.cluster, &job.revision))
 }
 
-fn shown(api: &Api, job: &Job) -> JobView {
+pub(super) fn shown(api: &Api, job: &Job) -> JobView {
     let host_lost = jobs::lost_host(&api.store, &api.world(), job).is_some();
     let (revision, world) = (revision(api, job), api.world());
     let obstacle = || {

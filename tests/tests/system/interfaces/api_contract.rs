@@ -146,7 +146,13 @@ fn known_build_calls(platform: &Platform) -> Value {
         &json!({ "entries": [{ "kind": "folder", "path": "source" }] }),
     );
     let build = json!({ "service": "web", "source": { "digest": bundle["digest"], "size": 0 }, "recipe": { "command": "true" } });
+    let undeployed = Vec::from_iter((0..4).map(|n| {
+        changed(platform, "POST", &format!("/v1/apps/undeployed-{n}/builds"), &build);
+        json!({ "path": { "app": format!("undeployed-{n}") } })
+    }));
     json!({
+        "GET /v1/undeployed-apps/{app}": undeployed[..1],
+        "DELETE /v1/undeployed-apps/{app}": undeployed[1..],
         "GET /v1/bundles/{digest}": [{ "path": { "digest": bundle["digest"] } }],
         "POST /v1/apps/{app}/builds": [{ "path": { "app": "shop" }, "json": build }],
     })

@@ -223,5 +223,21 @@ module.exports = ({ app, page, lesser, button, card, confirm, dialog, inspect, l
       await submit({ Type: app });
       await until(async () => !(await atoll("apps")).includes(app));
     },
+
+    async "an app whose first build has failed has a page with its output and its variables"() {
+      const name = `${app}-new`;
+      const broken = manifest(name).replace("</i>'", "</i>'; exit 1");
+      await assert.rejects(deployCommit(name, "first", { "atoll.toml": broken }));
+      await visit("/apps");
+      await link(name, row("Not deployed", name, "failed")).click();
+      await see(/^<i>compiled<\/i>$/m);
+      await button("Set variable").click();
+      await submit({ Name: "API_KEY", Value: "x" });
+      await row("App variables", "API_KEY").waitFor();
+      await inspect("undeployed");
+      await button("Delete app").click();
+      await submit({ Type: name });
+      await until(async () => !(await atoll("env", "--app", name)).includes("API_KEY"));
+    },
   };
 };
