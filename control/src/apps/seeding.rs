@@ -7,7 +7,7 @@ use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::rejection::DeployRejection;
 use super::volume_order::VolumeOrder;
-use super::{Context, object_id, records, start_order};
+use super::{Context, object_id, records, start_order, variables};
 use crate::scheduler::{Load, Requirements, Reservation, Scheduler, Workload};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
@@ -93,6 +93,14 @@ pub(crate) fn plan(
             "no service has a `scrub_command`, so the preview serves the data of {from} as it is"
         ));
     }
+    let is_guess = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        !spec.scrub_command.is_empty()
+            && is_scrubbed_by_client(preview, name, spec)
+            && !variables::is_stock_database(spec)
+    };
+    plan.warnings.extend(preview.services.iter().filter(is_guess).map(|(name, _)| {
+        format!("`{name}` counts as a database, so its scrub command sees none of its files; with `manifest = 2` it does")
+    }));
     let seeding =
         Seeding { from: from.clone(), phase: SeedingPhase::Restore, restores, failure: None, scrubs };
     Ok(SeedingPlan { seeding: Some(seeding), ..plan })
@@ -172,19 +180,32 @@ pub(crate) fn volumes_for(
 /// client, and gets none.
 fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDeque<Scrub> {
     let all = start_order::Unavailable::of_new(app);
-    let databases =
-        || app.services.iter().filter(|(_, spec)| spec.is_database()).map(|(name, _)| name.clone());
+    let is_server = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        spec.is_database() && (spec.scrub_command.is_empty() || is_scrubbed_by_client(app, name, spec))
+    };
+    let databases = || app.services.iter().filter(is_server).map(|(name, _)| name.clone());
     let mut scrubs = VecDeque::new();
     for (service, spec) in app.services.iter().filter(|(_, spec)| !spec.scrub_command.is_empty()) {
         let called = start_order::needs(org, app, &[service.clone()].into(), &all).into_values().flatten();
         let scrub =
             Scrub { service: service.clone(), needs: called.chain(databases()).collect(), volumes: None };
-        let own: Vec<_> =
-            restores.iter().filter(|volumes| volumes.service == *service && !spec.is_database()).collect();
+        let own: Vec<_> = restores
+            .iter()
+            .filter(|volumes| volumes.service == *service && !is_scrubbed_by_client(app, service, spec))
+            .collect();
         scrubs.extend(own.iter().map(|volumes| Scrub { volumes: Some((*volumes).clone()), ..scrub.clone() }));
         scrubs.extend(own.is_empty().then_some(scrub));
     }
     scrubs
+}
+
+/// Whether a service's scrub command runs beside its server, without the volumes. On a wrong guess such a command finds no
+/// files and may succeed, while a client that lacks its server fails. So only known databases count.
+/// COMPAT(3a0bc0ae): before `manifest = 2`, so does any TCP service that does not share its volumes.
+fn is_scrubbed_by_client(app: &CompiledApp, name: &ServiceName, spec: &ServiceSpec) -> bool {
+    let mut shared = app.services.values().flat_map(|other| &other.shared_volumes);
+    let is_legacy = !spec.network_identity && shared.all(|shared| shared.from != *name);
+    spec.is_database() && (variables::is_stock_database(spec) || is_legacy)
 }
 
 /// Finds a scrub command that seems to cover a shared volume. It gets an empty one, and would succeed.
@@ -209,11 +230,15 @@ fn scrubs_in_use(org: &OrgName, app: &CompiledApp, scrubs: &VecDeque<Scrub>) -> 
         of_releases.values().chain(scrubs.iter().map(|scrub| &scrub.needs)).flatten().collect();
     let with_volumes: BTreeSet<&ServiceName> =
         scrubs.iter().filter(|scrub| scrub.volumes.is_some()).map(|scrub| &scrub.service).collect();
-    let fault = |service| Fault {
+    let is_shared =
+        |name| app.services.values().flat_map(|spec| &spec.shared_volumes).any(|shared| shared.from == name);
+    let fault = |service: &&ServiceName| Fault {
         field: format!("services.{service}.scrub_command"),
         message: format!(
-            "it needs the volumes before `{service}` starts, but another release or scrub command calls `{service}`: \
-             scrub its data from that service"
+            "it needs the volumes before `{service}` starts, but another service's release or scrub command needs \
+             `{service}` running: deploy the preview from a manifest without that `calls` or `release_after`{alternative}",
+            alternative =
+                if is_shared((*service).clone()) { "" } else { ", or scrub the data from that service" },
         ),
     };
     with_volumes.intersection(&started).map(fault).collect()
@@ -350,6 +375,24 @@ mod tests {
             unscrubbed_share(&serde_json::from_value(app).unwrap(), &"web".parse().unwrap()).is_some()
         };
         assert!(!is_refused(owner.clone()) && is_refused(ServiceSpec { scrub_command: Vec::new(), ..owner }));
+    }
+
+    #[test]
+    fn a_tcp_service_s_files_are_scrubbed_unless_it_is_a_known_database() {
+        let is_client = |spec: ServiceSpec, is_shared: bool| {
+            let mut web = service(Protocol::Http, false, &[]);
+            let shared = serde_json::from_str(r#"{ "from": "store", "name": "data" }"#).unwrap();
+            web.shared_volumes.extend(is_shared.then_some(shared));
+            let app = serde_json::json!({ "app": "shop-pr", "services": { "store": spec, "web": web } });
+            is_scrubbed_by_client(&serde_json::from_value(app).unwrap(), &"store".parse().unwrap(), &spec)
+        };
+        let earlier = service(Protocol::Tcp, true, &[]);
+        let current = ServiceSpec { network_identity: true, ..earlier.clone() };
+        assert!(is_client(earlier.clone(), false) && !is_client(earlier, true));
+        assert!(
+            !is_client(current.clone(), false)
+                && is_client(ServiceSpec { port: Some(5432), ..current }, false)
+        );
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub(crate) fn of_app(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<S
 }
 
 /// Whether it is from `atoll add`, or has a database's port. A volume and TCP are no sign: php-fpm has both.
-fn is_stock_database(spec: &ServiceSpec) -> bool {
+pub(super) fn is_stock_database(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(DATABASE_LABEL)
         || spec.protocol == Protocol::Tcp
             && spec.fixed_port().is_some_and(|port| DATABASE_PORTS.contains(&port))
