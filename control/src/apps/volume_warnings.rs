@@ -9,7 +9,9 @@ use crate::state::store::objects::{
     Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume};
+use atoll_model::{
+    BackupSpec, ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume,
+};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -29,9 +31,23 @@ pub(crate) fn of_deploy(
     let additions = services.flat_map(|(name, next)| {
         let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
         let order = VolumeOrder::read(change, &cluster);
-        of_scale_up(&order, &order.counts(next)).into_iter().chain(of_empty_start(change, &cluster, next))
+        let counts = of_scale_up(&order, &order.counts(next)).into_iter();
+        counts.chain(of_empty_start(change, &cluster, next)).chain(of_shared_dump(app, name, next))
     });
     abandonments(change, org, app, only).into_iter().map(|one| one.description).chain(additions).collect()
+}
+
+/// Warns if the dumps of a service's backups are in a volume that a public service may serve.
+fn of_shared_dump(app: &CompiledApp, name: &ServiceName, spec: &ServiceSpec) -> Option<String> {
+    let dumps = spec.backup.before.iter().any(|word| word.contains(BackupSpec::DUMP_VARIABLE));
+    let volume = &spec.volumes.first().filter(|_| dumps)?.name;
+    let mounts = |shared: &SharedVolume| shared.from == *name && shared.name == *volume;
+    let (server, _) =
+        app.services.iter().find(|(_, other)| other.public && other.shared_volumes.iter().any(mounts))?;
+    Some(format!(
+        "backups and restores of `{name}` put a dump into its first volume, `{volume}`, which the public service `{server}` \
+         mounts: if that serves its files, list another volume first"
+    ))
 }
 
 /// Warns of a service whose only data is in backups.

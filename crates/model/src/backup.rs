@@ -30,6 +30,9 @@ pub struct BackupSpec {
 }
 
 impl BackupSpec {
+    /// The variable with the folder for the dump of `before`.
+    pub const DUMP_VARIABLE: &str = "ATOLL_DUMP_DIR";
+
     /// How many backups are kept by default.
     pub const KEEP_DEFAULT: u32 = 7;
     /// Maximum entries of [`Self::exclude`].

@@ -4,14 +4,14 @@ use crate::folder_usage::has_data;
 use crate::streams::ExecTarget;
 use crate::volumes::{DUMP_FOLDER, RESTORED_DUMP_FOLDER};
 use atoll_bundle::remove_tree;
-use atoll_model::Volume;
+use atoll_model::{BackupSpec, Volume};
 use atoll_process::files::blocking;
 use rustix::fs::{Mode, OFlags};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-const VARIABLE: &str = "ATOLL_DUMP_DIR";
+const VARIABLE: &str = BackupSpec::DUMP_VARIABLE;
 
 /// Renames the dump in volumes that were just restored. That of an earlier restore moves into it: it may have
 /// never been loaded, and then is the one with the data. Blocks.
@@ -20,6 +20,7 @@ pub(super) fn keep_restored(set: &Path) -> io::Result<()> {
         let volume = entry?.path();
         if !volume.is_symlink() && !volume.join(DUMP_FOLDER).is_symlink() && volume.join(DUMP_FOLDER).is_dir()
         {
+            make_private(&volume.join(DUMP_FOLDER))?;
             if volume.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok() {
                 // The dump's own files may have any name.
                 let names = (1..).map(|number| volume.join(DUMP_FOLDER).join(format!("earlier-{number}")));
@@ -31,6 +32,28 @@ pub(super) fn keep_restored(set: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Leaves a dump to the user who has written it. A web server with another user may serve its volume.
+fn make_private(dump: &Path) -> io::Result<()> {
+    let Some(first) = fs::read_dir(dump)?.next() else { return Ok(()) };
+    let writer = first?.metadata()?;
+    let _is_not_root = lchown(dump, Some(writer.uid()), Some(writer.gid())).is_err();
+    fs::set_permissions(dump, fs::Permissions::from_mode(0o700))
+}
+
+/// Removes the restored dumps of a set's volumes. Returns whether there was one. Blocks.
+pub(crate) fn remove_restored(set: &Path) -> io::Result<bool> {
+    let mut found = false;
+    for entry in fs::read_dir(set)? {
+        let entry = entry?;
+        let dump = entry.path().join(RESTORED_DUMP_FOLDER);
+        if entry.file_type()?.is_dir() && dump.symlink_metadata().is_ok_and(|facts| facts.is_dir()) {
+            remove_tree(&dump)?;
+            found = true;
+        }
+    }
+    Ok(found)
 }
 
 /// It is removed when this is dropped.
@@ -119,6 +142,8 @@ mod tests {
         }
         let read = |path| fs::read_to_string(data.join(RESTORED_DUMP_FOLDER).join(path)).unwrap();
         assert_eq!(["earlier-1/rows", "rows"].map(read), ["first", "second"]);
+        assert_eq!(data.join(RESTORED_DUMP_FOLDER).metadata().unwrap().mode() & 0o777, 0o700);
+        assert_eq!([(); 2].map(|()| remove_restored(set.path()).unwrap()), [true, false]);
     }
 
     #[test]

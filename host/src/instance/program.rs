@@ -253,6 +253,7 @@ impl Instance {
         if is_killed || (strays > 0 && is_overdue()) {
             self.note_kill().await;
         }
+        let dump_failure = self.remove_unscrubbed_dump().await.err();
         if self.saved.is_job && self.saved.build.is_none() {
             // Nothing follows: who reads the output is told so.
             self.output.log.close();
@@ -271,6 +272,10 @@ impl Instance {
         };
         if self.saved.build.is_some() {
             return self.finish_build(exit, exceeded_memory);
+        }
+        if let Some(cause) = dump_failure {
+            let start_error = format!("the restored dump, which is not scrubbed, can't be removed: {cause}");
+            return Event::Exited { exit: Exit { status: -1, start_error, ..exit }, port_taken };
         }
         if self.exit_recorder().is_none() {
             return Event::Exited { exit, port_taken };

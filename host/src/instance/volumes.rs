@@ -1,6 +1,7 @@
 //! Gets an instance its volumes: checks that their data is there, waits for the previous instance, and gives them back.
 
 use super::Instance;
+use crate::backups::dump_folder;
 use crate::supervisor::{Event, View};
 use crate::volumes::generation::RollbackGuard;
 use crate::volumes::images::FolderId;
@@ -8,6 +9,7 @@ use crate::volumes::{Claim, VolumeAccess, VolumeError, VolumeLock, Volumes};
 use atoll_bundle_replica::ProgressReporter;
 use atoll_wire::node::LatestBackup;
 use atoll_wire::record::instance::Volumes as VolumeState;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -197,6 +199,19 @@ impl Instance {
                 self.offer_volumes();
             }
         }
+    }
+
+    /// Only a preview's scrub command is a job with volumes. A dump in those still has the real app's data.
+    pub(super) async fn remove_unscrubbed_dump(&mut self) -> io::Result<()> {
+        let Some(set) = self.saved.volumes.as_ref().filter(|_| self.saved.is_job) else { return Ok(()) };
+        let folder = self.context.storage.volumes.folder_of(set);
+        if tokio::task::spawn_blocking(move || dump_folder::remove_restored(&folder)).await?? {
+            self.append_output(
+                "atoll: the restored dump is removed, since it has the real app's data\n".to_owned(),
+            )
+            .await;
+        }
+        Ok(())
     }
 
     /// Gives up the volumes as soon as the program has ended for good, so that its successor does not wait for control.

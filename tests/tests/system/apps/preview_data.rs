@@ -210,6 +210,9 @@ fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
     let folder = platform.manifest("wiki", &format!("{WIKI}{external}"));
     platform.deploy(&folder);
     let _written = exec(&atoll, "wiki/web", "echo ada@example.com > $VOLUME_DATA/page").expect_code(0);
+    let _dumped =
+        exec(&atoll, "wiki/web", "cd $VOLUME_DATA; mkdir atoll-restored-dump; cp page atoll-restored-dump")
+            .expect_code(0);
     let _made = atoll.run(&["backups", "create", "wiki/web"]).expect_code(0);
     let page = |app| platform.curl(&platform.edges()[0], app, "/page").run().text();
     let reaches = |app: &str| {
@@ -227,6 +230,8 @@ fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
 
     let _restored = atoll.run_in(&folder, &RESTORE).expect_code(0);
     assert_eq!([page("wiki-pr-1"), page("wiki")], ["nobody\n", "ada@example.com\n"]);
+    let has_dump = |app| platform.curl(&platform.edges()[0], app, "/atoll-restored-dump/page").run().status;
+    assert_eq!(["wiki", "wiki-pr-1"].map(has_dump), [200, 404]);
     assert_eq!(reaches("wiki-pr-1"), [false, false]);
     let _edited = exec(&atoll, "wiki-pr-1/web", "echo edited > $VOLUME_DATA/page").expect_code(0);
     let again = atoll.run_in(&folder, &RESTORE).expect_code(0);
