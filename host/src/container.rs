@@ -214,7 +214,7 @@ impl Containers {
     async fn maps_users(&self, spec: &ServiceSpec, image: &LocalImage) -> Result<bool, ContainerError> {
         // That driver gives the folder of all containers to the root of the newest one, and locks the others out.
         Ok(!image.config.is_on_vfs
-            && (spec.container.is_writable() || spec.microvm)
+            && (!spec.is_legacy_container() || spec.microvm)
             && self.has_user_namespaces().await?)
     }
 
@@ -248,6 +248,9 @@ impl Containers {
             around.network = self.network(&engine).await?;
         }
         let mut request = spec::creation(spec, (&image.reference, &image.config), &around)?;
+        if !spec.container.tmpfs.is_empty() {
+            spec::add_tmpfs(&mut request["HostConfig"], spec, engine.is_podman().await?);
+        }
         if let Some(cgroups) = &around.cgroups {
             request["HostConfig"]["CgroupParent"] = self.cgroup_driver.parent(&engine, cgroups).await?.into();
         }
@@ -263,7 +266,9 @@ impl Containers {
                 replace(&engine, name, &request, first_id).await?;
             }
             // Images from scratch have none.
-            if spec.container.is_writable() && !has_path(&engine, name, "/tmp").await? {
+            if request["HostConfig"]["Tmpfs"].get("/tmp").is_none()
+                && !has_path(&engine, name, "/tmp").await?
+            {
                 spec::add_tmp(&mut request["HostConfig"]);
                 replace(&engine, name, &request, first_id).await?;
             }
@@ -292,7 +297,7 @@ impl Containers {
         first_id: Option<u32>,
     ) -> Result<(), ContainerError> {
         let (new, used) = (volume.source.clone(), volume.source.clone());
-        if spec.seeds_volumes() && blocking(move || seed::is_new(&new)).await? {
+        if !spec.is_legacy_container() && blocking(move || seed::is_new(&new)).await? {
             seed::seed(&self.engine()?, &seed_name(name), &image.reference, volume).await?;
         }
         blocking(move || owners::shift(&used, first_id)).await

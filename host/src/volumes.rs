@@ -94,8 +94,8 @@ impl VolumeAccess {
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.image {
             None => Self::Owner,
-            Some(_) if spec.seeds_volumes() => Self::Container,
-            Some(_) => Self::Anybody,
+            Some(_) if spec.is_legacy_container() => Self::Anybody,
+            Some(_) => Self::Container,
         }
     }
 }

@@ -9,6 +9,7 @@ services:
   worker:
     build: .
     user: "70:70"
+    read_only: true
     volumes: ["media:/media"]
     depends_on: [writer]
     environment: { WRITES: /media/more, FILES: /media/new }
@@ -22,8 +23,8 @@ services:
     build: .
     user: "70:70"
     read_only: true
-    tmpfs: [/scratch]
+    tmpfs: [/scratch, "/seeded:uid=70"]
     volumes: ["own:/owned"]
-    environment: { WRITES: /scratch/new, FILES: /scratch /scratch/new /owned /owned/file /seeded/file }
+    environment: { WRITES: /seeded/new, FILES: /seeded/new /seeded/file /scratch/new /owned /owned/file /start }
 volumes: { media: , seeded: , own: }
 secrets: { token: { file: setting.conf } }

@@ -71,8 +71,9 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
     for spec in app.services.values_mut().filter(|spec| !spec.working_dir.is_empty()) {
         spec.program = program_digest(spec);
     }
+    let uses_healthcheck = |spec: &ServiceSpec| spec.container.read_only.is_none() || spec.network_identity;
     for (service, recipe) in &manifest.builds {
-        if let Some(spec) = app.services.get_mut(service).filter(|spec| spec.container.read_only.is_none()) {
+        if let Some(spec) = app.services.get_mut(service).filter(|spec| uses_healthcheck(spec)) {
             spec.container.healthcheck =
                 packed.checks.iter().find(|(of, _)| of == recipe).map(|(_, check)| check.clone());
         }
@@ -80,8 +81,7 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
     for (service, result) in &packed.built {
         if let Some(spec) = app.services.get_mut(service) {
             spec.bundle = Some(result.bundle.clone());
-            spec.container.healthcheck =
-                result.healthcheck.clone().filter(|_| spec.container.read_only.is_none());
+            spec.container.healthcheck = result.healthcheck.clone().filter(|_| uses_healthcheck(spec));
         }
     }
     for (service, packed) in &packed.all {

@@ -486,11 +486,11 @@ impl ServiceSpec {
         faults
     }
 
-    /// Whether a new volume gets the files and the owner that its image has at its path.
-    /// COMPAT(3a0bc0ae): before `manifest = 2`, those of a read-only container are empty, and any user may write them.
+    /// COMPAT(3a0bc0ae): before `manifest = 2`, a read-only container has no range of user ids, ignores its image's
+    /// `EXPOSE` and `HEALTHCHECK`, and gets empty volumes that any user may write.
     #[must_use]
-    pub fn seeds_volumes(&self) -> bool {
-        self.image.is_some() && (self.container.is_writable() || self.network_identity)
+    pub fn is_legacy_container(&self) -> bool {
+        self.image.is_some() && !self.container.is_writable() && !self.network_identity
     }
 
     /// The limit for the folder and the `/tmp` of a program without a container.

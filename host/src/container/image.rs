@@ -53,7 +53,7 @@ impl ImageConfig {
         let unnamed = exposed.filter(|port| spec.ports.values().all(|named| named.port != *port));
         // Of several, those of HTTP are the likeliest: images also expose SSH and TLS.
         let rank = |port: &u16| (*port != Image::PORT_DEFAULT, *port != 80, *port < 1024, *port);
-        let of_image = unnamed.min_by_key(rank).filter(|_| spec.container.is_writable());
+        let of_image = unnamed.min_by_key(rank).filter(|_| !spec.is_legacy_container());
         spec.fixed_port().or(of_image).unwrap_or(Image::PORT_DEFAULT)
     }
 
@@ -64,7 +64,7 @@ impl ImageConfig {
         let is_main =
             spec.run.is_empty() && (spec.protocol != Protocol::None || !container.has_entrypoint_or_args());
         let of_image = container.healthcheck.clone().or_else(|| self.healthcheck.as_ref()?.check());
-        of_image.filter(|_| container.is_writable() && is_main && spec.checks.is_empty())
+        of_image.filter(|_| !spec.is_legacy_container() && is_main && spec.checks.is_empty())
     }
 
     /// The whole command, by the rules of `docker run`. `expand` fills in the variables of the service's own words.

@@ -143,12 +143,9 @@ pub(super) fn creation(
     } else {
         add_tmp(&mut host);
     }
-    let shm_default = spec.resources.memory_bytes.unwrap_or(ContainerSpec::SHM_BYTES_DEFAULT);
-    for path in &container.tmpfs {
-        let bytes = container.shm_bytes.unwrap_or(shm_default);
-        host["Tmpfs"][path] = json!(format!("{TMPFS_OPTIONS},size={bytes}"));
-    }
-    if let Some(bytes) = container.shm_bytes.or_else(|| is_writable.then_some(shm_default)) {
+    if let Some(bytes) =
+        container.shm_bytes.or_else(|| (!spec.is_legacy_container()).then(|| tmpfs_bytes(spec)))
+    {
         host["ShmSize"] = json!(bytes);
     }
     // A microVM's limits are those of its sandbox.
@@ -171,6 +168,22 @@ pub(super) fn creation(
 /// Adds a `/tmp` in memory to a request's `HostConfig`.
 pub(super) fn add_tmp(host: &mut Value) {
     host["Tmpfs"]["/tmp"] = json!(TMPFS_OPTIONS);
+}
+
+fn tmpfs_bytes(spec: &ServiceSpec) -> u64 {
+    spec.resources.memory_bytes.unwrap_or(ContainerSpec::SHM_BYTES_DEFAULT)
+}
+
+/// Adds a service's `tmpfs` folders to a request's `HostConfig`. They belong to its user, because runc replaces the mode
+/// by that of the image's folder. Podman would copy the files that they are meant to hide.
+pub(super) fn add_tmpfs(host: &mut Value, spec: &ServiceSpec, is_podman: bool) {
+    let uid = spec.container.user.as_deref().and_then(|user| user.split(':').next()?.parse::<u32>().ok());
+    let owner =
+        if is_podman { Some(",notmpcopyup,U".to_owned()) } else { uid.map(|uid| format!(",uid={uid}")) };
+    let options = format!("{TMPFS_OPTIONS},size={}{}", tmpfs_bytes(spec), owner.unwrap_or_default());
+    for path in &spec.container.tmpfs {
+        host["Tmpfs"][path] = json!(options);
+    }
 }
 
 fn mount(mount: &Mount) -> Value {

@@ -161,7 +161,7 @@ impl Instance {
                     "it waits until `{}` runs on the volumes that they share",
                     owner.service
                 ));
-                context.storage.volumes.sharing.wait_for_offer(&owner, &record.spec.shared_volumes).await;
+                context.storage.volumes.sharing.wait_for_offer(&owner, &record.spec).await;
                 return Ok(None);
             }
             context.storage.disk.check_start(&instance)?;

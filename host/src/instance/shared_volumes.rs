@@ -15,11 +15,11 @@ impl Instance {
     /// Takes a new lease if it needs one. Returns false if the owner offers no volumes yet.
     pub(super) fn lease_volumes(&mut self, adopted: Option<ObjectId>) -> bool {
         self.inputs.lease = None;
-        let (sharing, volumes) = (&self.context.storage.volumes.sharing, &self.saved.spec.shared_volumes);
-        if volumes.is_empty() {
+        let (sharing, spec) = (&self.context.storage.volumes.sharing, &self.saved.spec);
+        if spec.shared_volumes.is_empty() {
             return true;
         }
-        self.inputs.lease = sharing.lease(&self.saved.instance, &self.volume_owner(), volumes, adopted);
+        self.inputs.lease = sharing.lease(&self.saved.instance, &self.volume_owner(), spec, adopted);
         self.saved.shared_volumes = self.inputs.lease.as_ref().map(|lease| lease.set.clone());
         self.inputs.lease.is_some()
     }
@@ -30,8 +30,7 @@ impl Instance {
         // The job that scrubs a preview's volumes has the real app's data.
         let is_shareable = inputs.volumes.is_some() && !inputs.is_on_trial && !saved.is_job;
         if let Some(set) = saved.volumes.as_ref().filter(|_| is_shareable) {
-            let names = saved.spec.volumes.iter().map(|volume| volume.name.clone()).collect();
-            self.context.storage.volumes.sharing.offer(&saved.cluster, set, names);
+            self.context.storage.volumes.sharing.offer(&saved.cluster, set, &saved.spec);
         }
     }
 

@@ -202,13 +202,6 @@ fn listen(draft: &mut Draft, is_awaited: bool, notes: &mut Notes) {
         service.protocol = if draft.gets_http { Protocol::Http } else { Protocol::Tcp };
         let what = "others wait for it, but no port is named: it gets that of its image's `EXPOSE`, unless `expose` names one";
         notes.assumed(line, &draft.key, what);
-        if std::mem::take(&mut service.settings.read_only) {
-            notes.lost(
-                line,
-                &draft.key,
-                "its root stays writable: with `read_only`, a service must name its port",
-            );
-        }
     }
     match (draft.disables_check, service.listens && service.protocol != Protocol::Udp) {
         (true, true) => service.checks.push(Check::new(line, Probe::Tcp)),

@@ -57,10 +57,7 @@ fn owner_for(drafts: &[Draft], at: usize, deployed: Option<&DeployedApp>) -> Opt
         let mounts = |volume: &Volume| {
             !volume.source.is_empty() && other.service.volumes.iter().any(|own| own.source == volume.source)
         };
-        service.volumes.iter().all(mounts)
-            && other.service.settings.read_only == service.settings.read_only
-            && !has_replicas(other)
-            && !order::is_one_off(drafts, *position)
+        service.volumes.iter().all(mounts) && !has_replicas(other) && !order::is_one_off(drafts, *position)
     });
     let best = candidates.max_by_key(|(position, candidate @ Draft { service: other, .. })| {
         // The data of a deployed owner would stay behind.

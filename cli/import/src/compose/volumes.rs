@@ -31,8 +31,7 @@ const DATA: [&str; 16] = [
 /// Folders of the host that no volume can stand for.
 const SYSTEM: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc", "/lib", "/usr", "/var/lib/docker"];
-const TMPFS_OPTIONS: &str =
-    "a `tmpfs` takes no options: every user can write it, and it is as large as `/dev/shm`";
+const TMPFS_OPTIONS: &str = "a `tmpfs` takes no options: it belongs to the container's user, and is as large as the memory limit, or 1 GiB";
 /// Maximum length of the text that is kept of a service's mounted files.
 const MOUNTED_BYTES_MAX: usize = 1024 * 1024;
 

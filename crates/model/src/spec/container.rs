@@ -38,7 +38,7 @@ pub struct ContainerSpec {
     /// The size of `/dev/shm`, in bytes. Default: its memory limit, or 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shm_bytes: Option<u64>,
-    /// Folders that are in memory, each as large as `/dev/shm`.
+    /// Folders that are in memory and start empty. Each is as large as its memory limit, or 1 GiB.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tmpfs: Vec<String>,
     /// Files of its bundle that it can read.

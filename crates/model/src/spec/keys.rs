@@ -84,8 +84,8 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     "tmpfs" {
         example: r#"tmpfs = ["/run"]"#,
         default: "none",
-        text: "Folders of a container that are in memory, each as large as its `/dev/shm`. They are writable also with \
-            `read_only`",
+        text: "Folders of a container that are in memory and start empty, also with `read_only`. Each is as large as \
+            `resources.memory`, or 1 GiB",
         restarts: fields!(container.tmpfs),
         needs: &[Requirement {
             feature: Feature("container-tmpfs"),

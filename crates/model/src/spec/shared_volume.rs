@@ -89,7 +89,6 @@ impl ServiceSpec {
     /// Why it can't mount the volumes of `owner`.
     #[must_use]
     pub fn volume_owner_fault(&self, owner: &Self) -> Option<&'static str> {
-        let kind = |spec: &Self| spec.image.as_ref().map(|_| spec.container.is_writable());
         let has = |shared: &SharedVolume| owner.volumes.iter().any(|volume| volume.name == shared.name);
         let counts = owner.regions.values().map(|scale| (scale.min, scale.max));
         let rules = [
@@ -107,7 +106,13 @@ impl ServiceSpec {
                 self.microvm || owner.microvm,
                 "only one kernel may write a volume, so neither can have a microVM",
             ),
-            (kind(self) != kind(owner), "both must be programs, or containers with the same `read_only`"),
+            (self.image.is_some() != owner.image.is_some(), "both must be programs, or both containers"),
+            (
+                [self, owner]
+                    .iter()
+                    .any(|spec| spec.container.read_only == Some(true) && !spec.network_identity),
+                "a container with `read_only` shares volumes only with `manifest = 2`: run `atoll convert`",
+            ),
         ];
         rules.into_iter().find_map(|(applies, fault)| applies.then_some(fault))
     }
