@@ -98,6 +98,7 @@ impl Api {
     }
 
     /// A client for a node that has just started. On a small server, its roles keep the only core busy for a while.
+    #[cfg(feature = "node")]
     pub(crate) fn for_starting_node(chosen: &SelectedContext) -> Outcome<Self> {
         let patience = LivenessTimeouts { sign: ANSWER_WAIT, connect_tries: 10, ..PATIENCE };
         Ok(Self { patience, ..Self::new(chosen)? })
