@@ -272,8 +272,18 @@ impl Containers {
                 spec::add_tmp(&mut request["HostConfig"]);
                 replace(&engine, name, &request, first_id).await?;
             }
-            let first =
-                if engine.initialize(name).await? { first_process(&engine, name).await? } else { None };
+            let is_initialized = match engine.initialize(name).await {
+                // Podman has mounted its init first, and then the folder over it: it is a link to `/run`.
+                Err(error)
+                    if error.to_string().contains("/run/podman-init")
+                        && spec::rename_var_run(&mut request) =>
+                {
+                    replace(&engine, name, &request, first_id).await?;
+                    engine.initialize(name).await?
+                }
+                result => result?,
+            };
+            let first = if is_initialized { first_process(&engine, name).await? } else { None };
             if let Some(first) = first.as_ref().filter(|_| first_id.is_some()) {
                 share_output(first.pid);
             }

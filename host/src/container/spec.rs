@@ -186,6 +186,12 @@ pub(super) fn add_tmpfs(host: &mut Value, spec: &ServiceSpec, is_podman: bool) {
     }
 }
 
+/// Moves a request's `tmpfs` from `/var/run` to `/run`. Returns whether it had one.
+pub(super) fn rename_var_run(request: &mut Value) -> bool {
+    let Some(folders) = request["HostConfig"]["Tmpfs"].as_object_mut() else { return false };
+    folders.remove("/var/run").map(|options| folders.insert("/run".to_owned(), options)).is_some()
+}
+
 fn mount(mount: &Mount) -> Value {
     json!({
         "Type": "bind", "Source": mount.source, "Target": mount.target, "ReadOnly": !mount.is_writable,

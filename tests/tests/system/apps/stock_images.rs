@@ -29,6 +29,7 @@ protocol = "tcp"
 args = ["--maxmemory", "7mb"]
 calls = ["db"]
 resources = { disk = "16MiB", shm = "100MiB" }
+tmpfs = ["/var/run"]
 "#;
 /// Types at a terminal of 24 by 91, and prints what comes back.
 const AT_A_TERMINAL: &str = r#"
