@@ -148,7 +148,7 @@ async fn apply(app: &str, mut edit: Value, rollout: EnvRolloutArgs, global: &Glo
     let Some(deploy) = answer.get_mut("deploy").map(Value::take) else {
         out::note(&match rollout.no_deploy {
             true => format!("the next deploy of {shown} applies this"),
-            false => format!("there is no app {shown} yet; its first deploy applies this"),
+            false => format!("{shown} is not deployed yet; its first deploy applies this"),
         });
         if global.output == Format::Json {
             out::json(&answer);

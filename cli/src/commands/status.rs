@@ -47,7 +47,7 @@ fn show(app: &str, mut response: Value) -> Outcome {
     }
     out::data(&format!("deploy  {}", out::cell(&status.deploy.as_ref().map(|deploy| &deploy.state))));
     if let Some(cause) = status.deploy.as_ref().and_then(|deploy| deploy.cause.as_ref()) {
-        out::data(&format!("failed  {}", out::harmless(&cause.message)));
+        out::data(&format!("failed  {}", out::harmless(&super::warnings::failure_line(cause))));
     }
     for url in &status.urls {
         out::data(&format!("url     {}", out::cell(url)));

@@ -42,7 +42,7 @@ fn summary(undeployed: &UndeployedApp) -> String {
 pub(super) async fn failure(api: &Api, undeployed: UndeployedApp) -> Failure {
     let mut details = Vec::new();
     if let Some(cause) = undeployed.deploy.as_ref().and_then(|deploy| deploy.cause.as_ref()) {
-        details.push(cause.message.clone());
+        details.push(super::warnings::failure_line(cause));
         details.extend(cause.output.iter().cloned());
     }
     if let Some(build) = undeployed.build.as_ref().filter(|build| build.result.is_none()) {
@@ -56,7 +56,7 @@ pub(super) async fn failure(api: &Api, undeployed: UndeployedApp) -> Failure {
     Failure::failed(out::harmless(&summary(&undeployed)))
         .details(details.iter().map(|line| out::harmless(line)))
         .fix(format!(
-            "run `atoll deploy` in its folder; `atoll env set --app {app}` sets its variables, and `atoll delete {app}` \
+            "repeat the deploy; `atoll env set --app {app}` sets its variables, and `atoll delete {app}` \
              removes it"
         ))
 }

@@ -3,6 +3,7 @@
 use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
+use atoll_api_types::deploys::Cause;
 use atoll_api_types::jobs::JobView;
 use atoll_api_types::states::InstanceState;
 use atoll_os::clock::unix_ms;
@@ -129,6 +130,14 @@ pub(super) fn note_warnings(warnings: &[String]) {
     for warning in warnings {
         out::note(&format!("warning: {}", out::harmless(warning)));
     }
+}
+
+/// The cause of a failed deploy, with its service.
+pub(super) fn failure_line(cause: &Cause) -> String {
+    cause
+        .service
+        .as_ref()
+        .map_or_else(|| cause.message.clone(), |service| format!("{service}: {}", cause.message))
 }
 
 #[cfg(test)]
