@@ -93,6 +93,10 @@ impl Backups {
                 repository.restore(&question.backup, &folder)?;
                 dump_folder::keep_restored(&folder)
                     .map_err(|cause| BackupError::Failed(format!("cannot rename the dump: {cause}")))?;
+                if question.discard_dump {
+                    dump_folder::remove_restored(&folder)
+                        .map_err(|cause| BackupError::Failed(format!("cannot remove the dump: {cause}")))?;
+                }
                 if volumes.image_of(&set).lacks_inodes() { Err(BackupError::DiskFull) } else { Ok(()) }
             };
             let result = match attempt(size::image_bytes(&limits)) {

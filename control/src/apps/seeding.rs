@@ -10,9 +10,10 @@ use super::volume_order::VolumeOrder;
 use super::{Context, object_id, records, start_order, variables};
 use crate::scheduler::{Load, Requirements, Reservation, Scheduler, Workload};
 use crate::state::caller::Caller;
-use crate::state::store::keys::AppKey;
+use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Backups, Cause, Deploy, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase, VolumeSet,
+    App, Backups, Cause, Deploy, RestoreInProgress, Revision, Scrub, SeededVolumes, Seeding, SeedingPhase,
+    VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
@@ -85,6 +86,9 @@ pub(crate) fn plan(
     let scrubs = scrubs(org, preview, &restores);
     faults.extend(scrubs_in_use(org, preview, &scrubs));
     faults.extend(preview.services.keys().filter_map(|service| unscrubbed_share(preview, service)));
+    faults.extend(
+        preview.services.iter().filter_map(|(service, spec)| client_with_files(preview, service, spec)),
+    );
     if !faults.is_empty() {
         return Err(DeployRejection::Invalid(faults));
     }
@@ -93,6 +97,13 @@ pub(crate) fn plan(
             "no service has a `scrub_command`, so the preview serves the data of {from} as it is"
         ));
     }
+    let keeps_dump = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        let has_own_scrub = !spec.scrub_command.is_empty() && !is_scrubbed_by_client(preview, name, spec);
+        !scrubs.is_empty() && spec.backup.has_dump() && !spec.backup.exclude.is_empty() && !has_own_scrub
+    };
+    plan.warnings.extend(preview.services.iter().filter(keeps_dump).map(|(name, _)| {
+        format!("`{name}` starts from its backup's dump, which is not scrubbed: let its `run` delete that once it is loaded")
+    }));
     let is_guess = |(name, spec): &(&ServiceName, &ServiceSpec)| {
         !spec.scrub_command.is_empty()
             && is_scrubbed_by_client(preview, name, spec)
@@ -208,6 +219,24 @@ fn is_scrubbed_by_client(app: &CompiledApp, name: &ServiceName, spec: &ServiceSp
     spec.is_database() && (variables::is_stock_database(spec) || is_legacy)
 }
 
+/// Finds a database's scrub command that names the volumes, which it does not get. `rm -f` would succeed.
+/// COMPAT(3a0bc0ae): before `manifest = 2`, that is accepted.
+fn client_with_files(app: &CompiledApp, service: &ServiceName, spec: &ServiceSpec) -> Option<Fault> {
+    let names = |text: &String| {
+        let is_within =
+            |part: &str| std::path::Path::new(part).starts_with(text) || part.contains(&format!("${text}"));
+        spec.scrub_command.iter().flat_map(|word| word.split([' ', '=', '"', '\''])).any(is_within)
+    };
+    let path =
+        spec.volumes.iter().flat_map(|volume| [volume.path_in_container(), volume.variable()]).find(names)?;
+    (spec.network_identity && is_scrubbed_by_client(app, service, spec)).then(|| Fault {
+        field: format!("services.{service}.scrub_command"),
+        message: format!(
+            "a database's command runs as a client, and does not see `{path}`: let it connect to `{service}` instead"
+        ),
+    })
+}
+
 /// Finds a scrub command that seems to cover a shared volume. It gets an empty one, and would succeed.
 fn unscrubbed_share(app: &CompiledApp, service: &ServiceName) -> Option<Fault> {
     let has_scrub = |name| app.services.get(name).is_some_and(|spec| !spec.scrub_command.is_empty());
@@ -242,6 +271,22 @@ fn scrubs_in_use(org: &OrgName, app: &CompiledApp, scrubs: &VecDeque<Scrub>) -> 
         ),
     };
     with_volumes.intersection(&started).map(fault).collect()
+}
+
+/// Whether the restore of these volumes leaves out their dump, which would keep the real data in a scrubbed preview. A
+/// command that gets the volumes may load the dump, and so may a program whose backups exclude its own files.
+pub(crate) fn discards_dump(change: &Change<'_>, set: &VolumeSet) -> bool {
+    let ClusterName { org, app, service } = &set.cluster;
+    let decide = || {
+        let deploy = super::running(change, org, &change.get::<App>(AppKey(org, app))?.deploy)?;
+        let revision =
+            change.get::<Revision>(RevisionKey(&set.cluster, deploy.services.get(service)?.to.as_ref()?))?;
+        let scrubs = deploy.seeding?.scrubs;
+        let has_own_scrub =
+            scrubs.iter().flat_map(|scrub| &scrub.volumes).any(|volumes| volumes.id == set.id);
+        Some(!scrubs.is_empty() && !has_own_scrub && revision.spec.backup.exclude.is_empty())
+    };
+    decide().unwrap_or(false)
 }
 
 /// Tells the preview's deploy how the restore of some volumes ended.
@@ -393,6 +438,26 @@ mod tests {
             !is_client(current.clone(), false)
                 && is_client(ServiceSpec { port: Some(5432), ..current }, false)
         );
+    }
+
+    #[test]
+    fn a_database_s_command_must_not_name_its_files() {
+        let is_refused = |command: &str| {
+            let spec = ServiceSpec {
+                network_identity: true,
+                port: Some(6379),
+                scrub_command: vec![command.to_owned()],
+                ..service(Protocol::Tcp, true, &[])
+            };
+            let app = serde_json::json!({ "app": "shop-pr", "services": { "db": spec } });
+            client_with_files(&serde_json::from_value(app).unwrap(), &"db".parse().unwrap(), &spec).is_some()
+        };
+        let commands = [
+            "rm -f /volumes/data/dump.rdb",
+            "rm $VOLUME_DATA/x",
+            "redis-cli -u redis://db/volumes/data flushall",
+        ];
+        assert_eq!(commands.map(is_refused), [true, true, false]);
     }
 
     #[test]

@@ -9,9 +9,7 @@ use crate::state::store::objects::{
     Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{
-    BackupSpec, ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume,
-};
+use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -39,8 +37,7 @@ pub(crate) fn of_deploy(
 
 /// Warns if the dumps of a service's backups are in a volume that a public service may serve.
 fn of_shared_dump(app: &CompiledApp, name: &ServiceName, spec: &ServiceSpec) -> Option<String> {
-    let dumps = spec.backup.before.iter().any(|word| word.contains(BackupSpec::DUMP_VARIABLE));
-    let volume = &spec.volumes.first().filter(|_| dumps)?.name;
+    let volume = &spec.volumes.first().filter(|_| spec.backup.has_dump())?.name;
     let mounts = |shared: &SharedVolume| shared.from == *name && shared.name == *volume;
     let (server, _) =
         app.services.iter().find(|(_, other)| other.public && other.shared_volumes.iter().any(mounts))?;

@@ -33,6 +33,12 @@ impl BackupSpec {
     /// The variable with the folder for the dump of `before`.
     pub const DUMP_VARIABLE: &str = "ATOLL_DUMP_DIR";
 
+    /// Whether `before` writes to the folder for a dump.
+    #[must_use]
+    pub fn has_dump(&self) -> bool {
+        self.before.iter().any(|word| word.contains(Self::DUMP_VARIABLE))
+    }
+
     /// How many backups are kept by default.
     pub const KEEP_DEFAULT: u32 = 7;
     /// Maximum entries of [`Self::exclude`].

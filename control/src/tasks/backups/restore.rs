@@ -1,7 +1,7 @@
 //! Has a host write a backup into new volumes. `apps::restores` stores the outcome.
 
 use super::{BackupLoop, WITHIN, repository};
-use crate::apps::{records, restores};
+use crate::apps::{records, restores, seeding};
 use crate::state::attach::AskError;
 use crate::state::store::StoreError;
 use crate::state::store::objects::{RestoreInProgress, Service, VolumeSet};
@@ -27,6 +27,7 @@ impl BackupLoop {
             volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
             set: set.id.to_string(),
             backup: restoring.backup.clone(),
+            discard_dump: self.store.read(|store| seeding::discards_dump(store, &set)),
             ..RestoreVolumes::default()
         };
         let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;

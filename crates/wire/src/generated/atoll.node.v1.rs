@@ -936,6 +936,9 @@ pub struct RestoreVolumes {
     /// As in BackUpVolumes.
     #[prost(string, tag = "7")]
     pub org: ::prost::alloc::string::String,
+    /// Remove the backup's dump: a preview's scrub commands can't reach it.
+    #[prost(bool, tag = "8")]
+    pub discard_dump: bool,
 }
 /// The first message has the action. For WRITE, the content follows it once the reply says that it can.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

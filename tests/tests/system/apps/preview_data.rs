@@ -241,6 +241,12 @@ fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
     let _opened = atoll.run_in(&folder, &["deploy", "--preview", "pr-1", "--allow-egress"]).expect_code(0);
     wait_until("its egress is open", PATIENCE, || reaches("wiki-pr-1") == [true, true]);
 
+    let scrubbed_by_other = WIKI.replace("scrub_command", "# ")
+        + "[service.task]\nrun = ['sleep', '600']\nfiles = []\nport = false\nscrub_command = ['true']";
+    let branch = platform.manifest("branch", &scrubbed_by_other);
+    let _restored = atoll.run_in(&branch, &["deploy", "--preview", "pr-3", "--from-backup"]).expect_code(0);
+    assert_eq!((page("wiki-pr-3").as_str(), has_dump("wiki-pr-3")), ("ada@example.com\n", 404));
+
     // A backup that can't be read must not give an empty preview.
     fs::remove_dir_all(backups_folder(&platform).join("globex/wiki")).unwrap();
     let failed = atoll.run_in(&folder, &["deploy", "--preview", "pr-2", "--from-backup"]).expect_code(3);
