@@ -66,3 +66,4 @@ pub use ports::free_port;
 pub use probe::{Ran, probe_words, write_probe};
 pub use turn::Turn;
 pub use wait::{wait_for, wait_until, wait_until_equal};
+pub use watchdog::without_limit;

@@ -30,7 +30,7 @@ fn lock() -> MutexGuard<'static, Vec<WatchedFolder>> {
 
 /// Runs `wait`, and starts this test's time limit anew after it. On a slow machine, building the images and waiting for a
 /// turn would use the limit up.
-pub(crate) fn without_limit<T>(wait: impl FnOnce() -> T) -> T {
+pub fn without_limit<T>(wait: impl FnOnce() -> T) -> T {
     let set = |deadline| {
         let test = std::thread::current().id();
         lock().iter_mut().filter(|folder| folder.test == test).for_each(|folder| folder.deadline = deadline);

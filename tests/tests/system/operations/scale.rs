@@ -4,7 +4,7 @@
 //! `cargo test --profile dist -p atoll-tests --test system scale:: -- --ignored --nocapture`; `ATOLL_SCALE_SERVICES` and
 //! `ATOLL_SCALE_HOSTS` say how many (10000, 100000).
 
-use atoll_testkit::{Options, Platform, processes, require, wait_for};
+use atoll_testkit::{Options, Platform, processes, require, wait_for, without_limit};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -30,7 +30,8 @@ fn figures() {
     lists(&platform);
     deploys(&platform, "small");
     let hosts = number("ATOLL_SCALE_HOSTS", 100_000);
-    seed(&platform, "public", hosts, true);
+    // On a busy machine, this alone takes most of a test's time limit.
+    without_limit(|| seed(&platform, "public", hosts, true));
     println!("{hosts} virtual hosts more: {}", memory(&platform));
     lists(&platform);
     deploys(&platform, "large");
