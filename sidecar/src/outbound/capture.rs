@@ -18,7 +18,7 @@ use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS,
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::listen::ConnectionCap;
 use atoll_proxy::net::workers::spawn_task;
-use atoll_routing::instance_address::is_instance_address;
+use atoll_routing::instance_address::{is_instance_address, is_virtual_address};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use identity::NetworkIdentity;
 use std::cell::RefCell;
@@ -144,16 +144,18 @@ impl Capture {
 }
 
 impl CapturedNetwork {
-    /// Learns which instance has an address that the program knows from a peer. Returns false if it leads nowhere.
+    /// Learns which instance or service has an address that the program knows from a peer. Returns false if it leads nowhere.
     async fn locate(&self, address: Ipv4Addr) -> bool {
-        if !is_instance_address(address) || self.addresses.borrow().target(address).is_some() {
+        let is_virtual = is_virtual_address(address) && self.identity.is_some();
+        if !(is_instance_address(address) || is_virtual) || self.addresses.borrow().target(address).is_some()
+        {
             return true;
         }
         let Some(_permit) = self.queries.admit(&self.caller.metrics) else { return false };
         match Box::pin(self.caller.mesh.find_instance(&self.caller.own, &address.to_string())).await {
             Some(name) => self.addresses.borrow_mut().address(Target::Service(name)) == Some(address),
             // COMPAT(3a0bc0ae): there, it is an address outside the platform.
-            None => self.identity.is_none(),
+            None => self.identity.is_none() || is_virtual,
         }
     }
 

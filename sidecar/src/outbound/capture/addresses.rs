@@ -2,7 +2,7 @@
 
 use crate::outbound::names::MeshName;
 use atoll_model::ClusterName;
-use atoll_routing::hashing::key_of;
+use atoll_routing::instance_address::{service_key, virtual_addresses};
 use std::collections::{HashMap, VecDeque};
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -12,8 +12,6 @@ use tracing::warn;
 
 /// Most names. Beyond that, the oldest names of external hosts and of single instances are forgotten.
 const NAMES_MAX: usize = 4096;
-/// The range of virtual addresses, 198.19.0.0/16, which RFC 2544 keeps off the internet.
-const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
 
 /// What an address leads to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -64,13 +62,9 @@ impl AddressBook {
         if self.targets.len() >= NAMES_MAX && !self.evict() {
             return None;
         }
-        let first = key_of(&described(&target));
-        let nth = |n: u64| Ipv4Addr::from(NETWORK.to_bits() | (first.wrapping_add(n) & 0xffff) as u32);
-        // Some programs take addresses that end in 0 or 255 for networks.
-        let is_free =
-            |address: &Ipv4Addr| !matches!(address.octets()[3], 0 | 255) && self.target(*address).is_none();
+        let is_free = |address: &Ipv4Addr| self.target(*address).is_none();
         let of_instance = if let Target::Service(name) = &target { name.instance_address() } else { None };
-        let address = of_instance.into_iter().chain((0..=0xffff).map(nth)).find(is_free)?;
+        let address = of_instance.into_iter().chain(virtual_addresses(&described(&target))).find(is_free)?;
         let file = OpenOptions::new().append(true).create(true).open(&self.file);
         self.saved(file.and_then(|mut file| file.write_all(line(address, &target).as_bytes())));
         self.insert(address, target);
@@ -116,7 +110,7 @@ impl AddressBook {
 
 fn described(target: &Target) -> String {
     match target {
-        Target::Service(name) => format!("service {name}"),
+        Target::Service(name) => service_key(name),
         Target::Host(name) => format!("host {name}"),
     }
 }

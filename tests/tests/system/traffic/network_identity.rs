@@ -91,6 +91,13 @@ fn calls_come_from_an_address_that_leads_back() {
         |service: &str, expression: &str| evaluate(&platform, &format!("shop/{service}"), expression);
     let (web, db) = (within("web", "own"), within("db", "own"));
 
+    let resolved = within("six", "socket.gethostbyname('db')");
+    assert_eq!(
+        within("web", &format!("tcp('{resolved}', 5432)")),
+        format!("{web} {db}"),
+        "a peer has resolved it"
+    );
+
     let visit =
         platform.curl(&platform.edges()[0], "shop", "/").header("atoll-caller-address: 240.0.0.1").run();
     assert_eq!(visit.text(), format!("198.18.0.3 {web}"));
