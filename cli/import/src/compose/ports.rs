@@ -43,6 +43,8 @@ const NOT_HTTP: &[u16] = &[
     21, 22, 23, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1025, 1521, 1883, 1935, 2222, 5005,
     5044, 5222, 5900, 6380, 7777, 8443, 8883, 9229, 25565, 25575, 27015, 50051,
 ];
+const REDIS_PORT: u16 = 6379;
+const SENTINEL_PORT: u16 = 26379;
 /// Maximum number of ports that are taken from a range: as many as a manifest can name.
 const RANGE_MAX: usize = atoll_model::spec::port::PORTS_MAX + 1;
 
@@ -121,14 +123,26 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
     }
     let usual = images::store_port(&draft.base_image()?)?;
     let line = draft.words().map(String::as_str).collect::<Vec<_>>().join(" ");
-    let words: Vec<&str> = line.split([' ', '=']).collect();
+    let words: Vec<&str> = line.split([' ', '=', '\n', ';']).collect();
     let of_option = |pair: &[&str]| match pair {
         ["--port" | "-p" | "port", number] => number.parse().ok().filter(|number| *number > 0),
         _ => None,
     };
     let of_variable =
         || number_in(draft, &["PGPORT", "MYSQL_TCP_PORT"]).filter(|_| [5432, 3306].contains(&usual));
-    words.windows(2).find_map(of_option).or_else(of_variable).or(Some(usual))
+    let default = if is_sentinel(draft) { SENTINEL_PORT } else { usual };
+    let guess = words.windows(2).find_map(of_option).or_else(of_variable).unwrap_or(default);
+    // Redis has no port for anything else, so one that the file lists is that of its configuration file.
+    let listed =
+        || draft.ports.iter().filter(|port| usual == REDIS_PORT && !port.is_udp).map(|port| port.number);
+    let is_configured = words.iter().any(|word| word.contains(".conf"));
+    listed().next().filter(|_| is_configured && listed().all(|port| port != guess)).or(Some(guess))
+}
+
+fn is_sentinel(draft: &Draft) -> bool {
+    draft
+        .words()
+        .any(|word| word.contains("--sentinel") || word.contains("-sentinel ") || word.ends_with("-sentinel"))
 }
 
 /// Whether the command of a database's image starts a client, or only waits.
@@ -167,6 +181,12 @@ fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {
 /// Chooses the main port, its protocol, and whether edges serve it.
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     let (store, own) = (of_store(draft), number_in(draft, &["PORT"]));
+    if store.is_some() && is_sentinel(draft) {
+        let what = "a server's name and its calls have two addresses here, which Sentinel takes for two servers, \
+                    so a second failover can leave no master: set `announce-hostnames`, and each server's \
+                    `replica-announce-ip` to its name";
+        notes.lost(draft.service.line, &draft.key, what);
+    }
     let mut ports = draft.ports.clone();
     ports.extend(store.map(|number| Port::unpublished(draft.service.line, number)));
     ports.sort_by_key(|port| {

@@ -294,6 +294,21 @@ fn a_script_of_clients_gets_no_port() {
 }
 
 #[test]
+fn redis_listens_where_its_configuration_says() {
+    for (settings, expected) in [
+        ("command: redis-sentinel /etc/s.conf", 26379),
+        ("command: redis-server /etc/s.conf --sentinel, expose: [5000]", 5000),
+        ("command: redis-server /etc/r.conf, ports: ['7001:7001']", 7001),
+        ("command: redis-server /etc/r.conf, expose: [16379, 6379]", 6379),
+        ("expose: [6380]", 6379),
+    ] {
+        let (manifest, import) = deployed(&format!("services: {{ r: {{ image: redis, {settings} }} }}"), &[]);
+        assert_eq!(port(&manifest, "r").0, Some(expected), "{settings}");
+        assert_eq!(has_note(&import, 1, "two addresses"), settings.contains("sentinel"), "{settings}");
+    }
+}
+
+#[test]
 fn services_meet_as_under_compose() {
     let text = "services:
   web: { image: a, hostname: front, depends_on: [php, api], environment: { a.b: c, BACKEND: 'http://api:81' } }
