@@ -1,6 +1,7 @@
 //! The preview in which a database starts on its backup. It has an identity of its own and no egress, so it reaches
 //! neither the real app nor the outside.
 
+use super::databases::DATABASE_LABEL;
 use super::secret_values::{open, purpose};
 use super::{Caller, Context, DeployRejection, accept, accept_delete, preview};
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -12,8 +13,6 @@ use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, ObjectId, Scale, ServiceSpec};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The label of `atoll add`. Other programs might send mail or join a cluster with a copy of their data.
-pub(super) const DATABASE_LABEL: &str = "database";
 pub(super) const CALLER: &str = "backup verification";
 /// The time after which the preview is removed, whatever has become of its test.
 const TTL_MS: u64 = 6 * 3_600_000;

@@ -3,11 +3,12 @@
 //! The other app's objects are only read. Until the last command has succeeded, edges get no virtual host of the preview.
 //! If its deploy fails, the preview is removed with its volumes, as after any first deploy.
 
+use super::databases::is_stock_database;
 use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::rejection::DeployRejection;
 use super::volume_order::VolumeOrder;
-use super::{Context, object_id, records, start_order, variables};
+use super::{Context, object_id, records, start_order};
 use crate::scheduler::{Load, Requirements, Reservation, Scheduler, Workload};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -104,13 +105,15 @@ pub(crate) fn plan(
     plan.warnings.extend(preview.services.iter().filter(keeps_dump).map(|(name, _)| {
         format!("`{name}` starts from its backup's dump, which is not scrubbed: let its `run` delete that once it is loaded")
     }));
-    let is_guess = |(name, spec): &(&ServiceName, &ServiceSpec)| {
-        !spec.scrub_command.is_empty()
-            && is_scrubbed_by_client(preview, name, spec)
-            && !variables::is_stock_database(spec)
+    let is_doubtful = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        let names_server = spec
+            .scrub_command
+            .iter()
+            .any(|word| word.split([' ', '=', '@', ':', '/']).any(|part| part == name.as_str()));
+        !spec.scrub_command.is_empty() && is_scrubbed_by_client(preview, name, spec) && !names_server
     };
-    plan.warnings.extend(preview.services.iter().filter(is_guess).map(|(name, _)| {
-        format!("`{name}` counts as a database, so its scrub command sees none of its files; with `manifest = 2` it does")
+    plan.warnings.extend(preview.services.iter().filter(is_doubtful).map(|(name, _)| {
+        format!("`{name}` counts as a database, so its scrub command sees none of its files: it must connect to `{name}`")
     }));
     let seeding =
         Seeding { from: from.clone(), phase: SeedingPhase::Restore, restores, failure: None, scrubs };
@@ -216,7 +219,7 @@ fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDe
 fn is_scrubbed_by_client(app: &CompiledApp, name: &ServiceName, spec: &ServiceSpec) -> bool {
     let mut shared = app.services.values().flat_map(|other| &other.shared_volumes);
     let is_legacy = !spec.network_identity && shared.all(|shared| shared.from != *name);
-    spec.is_database() && (variables::is_stock_database(spec) || is_legacy)
+    spec.is_database() && (is_stock_database(spec) || is_legacy)
 }
 
 /// Finds a database's scrub command that names the volumes, which it does not get. `rm -f` would succeed.

@@ -1,8 +1,8 @@
 //! The variables of an app, which outlast its deploys. Each is one of the app's secrets, and every deploy writes their
 //! names into its revisions (decision 120).
 
+use super::databases::is_stock_database;
 use super::redeploy::at_rest;
-use super::restore_test::DATABASE_LABEL;
 use super::secrets::{self, SecretRefusal};
 use super::{AcceptOptions, Caller, Context, DeployRejection, StartedDeploy, accept, records};
 use crate::state::store::Change;
@@ -10,11 +10,8 @@ use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret};
 use atoll_model::app::CompiledApp;
 use atoll_model::variable::variable_of_secret;
-use atoll_model::{AppName, OrgName, Protocol, SecretName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, OrgName, SecretName, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// MySQL, PostgreSQL, RabbitMQ, Redis and MongoDB.
-const DATABASE_PORTS: [u16; 5] = [3306, 5432, 5672, 6379, 27017];
 
 /// The variables to set and to unset in one change, by the names of their secrets.
 #[derive(Default)]
@@ -29,13 +26,6 @@ pub(crate) fn of_app(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<S
     let mut secrets = change.list::<Secret>(&format!("{org}/{app}/"));
     secrets.retain(|secret| secret.variable_for.is_some());
     secrets
-}
-
-/// Whether it is from `atoll add`, or has a database's port. A volume and TCP are no sign: php-fpm has both.
-pub(super) fn is_stock_database(spec: &ServiceSpec) -> bool {
-    spec.labels.contains_key(DATABASE_LABEL)
-        || spec.protocol == Protocol::Tcp
-            && spec.fixed_port().is_some_and(|port| DATABASE_PORTS.contains(&port))
 }
 
 /// The secrets of the variables that a service gets. A database gets only those that name it: it needs none of the app's

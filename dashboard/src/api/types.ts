@@ -795,7 +795,7 @@ export type ContainerSpec = {
   shm_bytes?: number | null;
   /** Replaces the image's `STOPSIGNAL`. */
   stop_signal?: string | null;
-  /** Folders that are in memory, each as large as `/dev/shm`. */
+  /** Folders that are in memory and start empty. Each is as large as its memory limit, or 1 GiB. */
   tmpfs?: string[];
   /** Replaces the image's `USER`: `NAME`, `UID` or `UID:GID`. */
   user?: string | null;
