@@ -3,6 +3,7 @@
 use crate::data::backups::newest;
 use crate::data::volumes::{deploy_diary, visit};
 use atoll_testkit::{Options, Platform, require, wait_until};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::Signal;
 use std::fs;
 use std::path::PathBuf;
@@ -29,11 +30,14 @@ fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
     let edge = platform.edges().remove(0);
     let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
     assert_eq!(visit(&platform, &edge), "1");
-    let (backup, aside) = (back_up(&platform), platform.scratch("aside"));
+    let (backup, aside) = (back_up(&platform), platform.scratch("aside").join("file"));
 
-    fs::rename(storage(&platform), &aside).unwrap();
+    // A file takes the storage's place, because control would fill a gap with a new repository.
+    fs::write(&aside, "").unwrap();
+    let swap = || renameat_with(CWD, storage(&platform), CWD, &aside, RenameFlags::EXCHANGE).unwrap();
+    swap();
     assert!(run(&["backups", "restore", &backup], 1).stderr.contains("keeps its present data"));
-    fs::rename(&aside, storage(&platform)).unwrap();
+    swap();
     assert_eq!(visit(&platform, &edge), "2");
     run(&["backups", "restore", &backup], 0);
     assert_eq!(visit(&platform, &edge), "2");
