@@ -130,8 +130,7 @@ pub(crate) fn warning(store: &Change<'_>, set: &VolumeSet) -> Option<String> {
 /// A service whose backups have a dump in place of its files starts empty, unless it loads that by itself.
 fn unloaded_dump(store: &Change<'_>, set: &VolumeSet) -> Option<String> {
     let backup = VolumeOrder::read(store, &set.cluster).spec?.backup;
-    let has_dump = backup.before.iter().any(|word| word.contains("ATOLL_DUMP_DIR"));
-    let excluded = backup.exclude.first().filter(|_| has_dump)?;
+    let excluded = backup.exclude.first().filter(|_| backup.has_dump())?;
     Some(format!(
         "its backups leave out `{excluded}`, and the dump in `atoll-restored-dump` is not loaded for it"
     ))

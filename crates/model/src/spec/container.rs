@@ -121,7 +121,8 @@ impl ContainerSpec {
     #[must_use]
     pub fn tmpfs_fault(path: &str) -> Option<&'static str> {
         let is_of_kernel = matches!(path.split('/').nth(1), Some("dev" | "proc" | "sys"));
-        Volume::path_fault(path).or(is_of_kernel.then_some("`/dev`, `/proc` and `/sys` belong to the engine"))
+        Volume::path_fault(path)
+            .or_else(|| is_of_kernel.then_some("`/dev`, `/proc` and `/sys` belong to the engine"))
     }
 
     /// All its strings.
