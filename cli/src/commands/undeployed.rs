@@ -1,4 +1,4 @@
-//! What commands say about an app whose first build or deploy has not succeeded.
+//! Reports and deletes undeployed apps: those whose first build or deploy has not succeeded.
 
 use crate::api::{Api, encode};
 use crate::failure::{Failure, Outcome};
