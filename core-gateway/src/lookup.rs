@@ -10,13 +10,12 @@ use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{AttemptCounter, Body, Exchange, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
-use atoll_routing::instance_address::{instance_address, is_virtual_address, service_key, virtual_addresses};
+use atoll_routing::instance_address::{instance_address, service_address};
 use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
 use atoll_wire::sidecar::ServiceLookup;
 use http::Response;
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// Most instances of a region that are listed.
@@ -68,10 +67,7 @@ impl Connection {
                     .await?
                     .response);
             }
-            (_, _, Some(key)) => match key.parse().ok().filter(|address| is_virtual_address(*address)) {
-                Some(address) => find_service(&snapshot, &org, address),
-                None => find_instance(&snapshot, &org, &shared.region, key),
-            },
+            (_, _, Some(key)) => find_instance(&snapshot, &org, &shared.region, key),
             (Some(cluster), None, None) => self.of_service(&snapshot, cluster),
             (Some(cluster), Some(selector), None) => of_region(&snapshot, cluster, selector),
             (None, _, None) => ServiceLookup::default(),
@@ -88,26 +84,18 @@ impl Connection {
     }
 }
 
-/// Finds the organization's only service with this virtual address. Programs such as Redis Sentinel pass it on to peers
-/// that have never resolved the name.
-fn find_service(snapshot: &Snapshot, org: &OrgName, address: Ipv4Addr) -> ServiceLookup {
-    let prefix = format!("{org}/");
-    let clusters =
-        snapshot.clusters.iter().filter_map(|(name, _)| name.strip_prefix(&prefix)?.split_once('/'));
-    let mut names = clusters
-        .map(|(app, service)| format!("{service}.{app}.internal"))
-        .filter(|name| virtual_addresses(&service_key(name)).next() == Some(address));
-    let instance = names.next().filter(|_| names.next().is_none()).unwrap_or_default();
-    ServiceLookup { instance, ..ServiceLookup::default() }
-}
-
-/// Searches the organization's instances in this region for an address or an id.
+/// Searches the organization's services, and its instances in this region, for an address or an id.
 fn find_instance(snapshot: &Snapshot, org: &OrgName, region: &RegionName, key: &str) -> ServiceLookup {
-    let (prefix, address, mut regions) = (format!("{org}/"), key.parse::<Ipv4Addr>(), BTreeSet::new());
+    let (prefix, address, mut regions) =
+        (format!("{org}/"), key.parse::<std::net::Ipv4Addr>(), BTreeSet::new());
     for (name, cluster) in snapshot.clusters.iter() {
         let Some((app, service)) = name.strip_prefix(&prefix).and_then(|rest| rest.split_once('/')) else {
             continue;
         };
+        if address == Ok(service_address(name)) {
+            let instance = format!("{service}.{app}.internal");
+            return ServiceLookup { instance, ..ServiceLookup::default() };
+        }
         let matches = |endpoint: &&Endpoint| match address {
             _ if endpoint.hostname.is_empty() => false,
             Ok(address) => instance_address(name, region.as_str(), &endpoint.hostname) == address,

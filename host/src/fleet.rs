@@ -67,6 +67,8 @@ pub(crate) struct Assignment {
     pub volumes_exist: bool,
     /// Whether the platform's instances get networks of their own, unless their host says otherwise.
     pub isolate_by_default: bool,
+    /// Whether it has its service's address.
+    pub has_service_address: bool,
 }
 
 /// The host's instances and their tasks.
@@ -215,6 +217,7 @@ impl Fleet {
                     is_job,
                     build,
                     is_isolated,
+                    has_service_address: assignment.has_service_address,
                     volumes,
                     has_new_volumes,
                     takes_over: volumes_exist,

@@ -90,6 +90,9 @@ pub(crate) struct InstanceRecord {
     /// Whether its sidecar is its only way in and out. It stays as the host was configured when the instance was placed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_isolated: bool,
+    /// Whether it has its service's address, in place of one of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_service_address: bool,
     /// Whether it is a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
@@ -189,6 +192,7 @@ impl InstanceRecord {
             is_terminal: false,
             container: None,
             is_isolated: false,
+            has_service_address: false,
             container_folders: Vec::new(),
             volume_warning: None,
             disk_warning: None,

@@ -10,7 +10,7 @@ use atoll_model::{
 use atoll_process::NetworkNamespace;
 use atoll_process::network::inbound::InboundRoute;
 use atoll_routing::authorize::AuthorizationPolicy;
-use atoll_routing::instance_address::instance_address;
+use atoll_routing::instance_address::{instance_address, service_address};
 use atoll_wire::record::RegionCluster;
 use atoll_wire::sidecar::SidecarState;
 use http::HeaderValue;
@@ -104,6 +104,9 @@ impl InboundConfig {
 
 /// The address by which other instances know this one.
 pub(crate) fn mesh_address(state: &SidecarState) -> Ipv4Addr {
+    if state.network.as_ref().is_some_and(|network| network.has_service_address) {
+        return service_address(&state.cluster);
+    }
     instance_address(&state.cluster, &state.region, &state.hostname)
 }
 

@@ -24,7 +24,7 @@ use crate::listener::Listener;
 use crate::mesh::{AllowRule, CallTarget};
 use crate::names::{PortName, RegionName};
 use crate::protocol::{AppProtocol, Protocol};
-use crate::release::ReleaseSpec;
+use crate::release::{ReleaseSpec, Strategy};
 use crate::scaling::Scaling;
 use crate::schedule::Schedule;
 use crate::secret::SecretUse;
@@ -395,11 +395,25 @@ impl ServiceSpec {
         self.protocol == Protocol::Tcp && !self.volumes.is_empty()
     }
 
+    /// Whether it has one instance at most, in all regions together.
+    fn is_single(&self) -> bool {
+        self.regions.values().map(|scale| u64::from(scale.max)).sum::<u64>() == 1
+    }
+
+    /// Whether its instance has the service's address as its own. That needs an instance which never overlaps with its
+    /// successor, or peers of the new one would reach the old.
+    #[must_use]
+    pub fn has_service_address(&self) -> bool {
+        let stops_first = !self.volumes.is_empty() || self.release.strategy == Strategy::Immediate;
+        self.network_identity && self.is_single() && stops_first && self.schedule.is_none()
+    }
+
     /// Whether instances of one specification can serve for the other. Differences may only concern others, such as
     /// edges.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
-        !keys::all().any(|key| (key.restarts.differ)(self, other))
+        self.has_service_address() == other.has_service_address()
+            && !keys::all().any(|key| (key.restarts.differ)(self, other))
     }
 
     /// The manifest keys in which two specifications differ.

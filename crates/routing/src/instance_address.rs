@@ -1,5 +1,4 @@
-//! The address of an instance, and the virtual address of a name. Every node derives them from the names, so they must not
-//! change between versions.
+//! The addresses of instances and services. Every node derives them from names, so they must not change between versions.
 
 use crate::hashing::key_of;
 use crate::mix::spread;
@@ -12,39 +11,27 @@ const HOST_MASK: u32 = u32::MAX >> 5;
 /// The address of the instance with this [hostname](atoll_model::InstanceSelector::hostname).
 #[must_use]
 pub fn instance_address(cluster: &str, region: &str, hostname: &str) -> Ipv4Addr {
-    let hash = spread(key_of(&format!("{cluster}/{region}/{hostname}")));
+    address_of(&format!("{cluster}/{region}/{hostname}"))
+}
+
+/// The address to which a service's name resolves. A [single instance](atoll_model::ServiceSpec::has_service_address)
+/// has it as its own.
+#[must_use]
+pub fn service_address(cluster: &str) -> Ipv4Addr {
+    address_of(cluster)
+}
+
+fn address_of(name: &str) -> Ipv4Addr {
+    let hash = spread(key_of(name));
     // Some programs take addresses that end in 0 or 255 for networks.
     let last_octet = 1 + (hash >> 32) as u32 % 254;
     Ipv4Addr::from_bits(NETWORK | (hash as u32 & HOST_MASK & !0xff) | last_octet)
 }
 
-/// Whether an instance can have this address.
+/// Whether an instance or a service can have this address.
 #[must_use]
 pub const fn is_instance_address(address: Ipv4Addr) -> bool {
     address.to_bits() & !HOST_MASK == NETWORK
-}
-
-/// 198.19.0.0/16, which RFC 2544 keeps off the internet.
-const VIRTUAL_NETWORK: u32 = Ipv4Addr::new(198, 19, 0, 0).to_bits();
-
-/// The virtual addresses for a key such as `service db.shop.internal`. A sidecar takes the first that it has free.
-pub fn virtual_addresses(key: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
-    let first = key_of(key);
-    let nth = move |n: u64| Ipv4Addr::from_bits(VIRTUAL_NETWORK | (first.wrapping_add(n) & 0xffff) as u32);
-    // Some programs take addresses that end in 0 or 255 for networks.
-    (0..=0xffff).map(nth).filter(|address| !matches!(address.octets()[3], 0 | 255))
-}
-
-/// The key of a name within the mesh for [`virtual_addresses`].
-#[must_use]
-pub fn service_key(name: impl std::fmt::Display) -> String {
-    format!("service {name}")
-}
-
-/// Whether a name can have this address.
-#[must_use]
-pub const fn is_virtual_address(address: Ipv4Addr) -> bool {
-    address.to_bits() & !0xffff == VIRTUAL_NETWORK
 }
 
 #[cfg(test)]

@@ -141,6 +141,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         volumes,
         volumes_exist,
         isolate_by_default: placement.isolate_by_default,
+        has_service_address: placement.has_service_address,
     })
 }
 

@@ -72,6 +72,7 @@ impl SidecarHandle {
                     .map(|identity| identity.hostname)
                     .unwrap_or_default(),
                 is_job: saved.is_job,
+                has_service_address: saved.has_service_address,
                 loopback_ports: context.config.egress_loopback_ports.iter().copied().map(u32::from).collect(),
             }),
             ..SidecarState::default()

@@ -5,7 +5,7 @@ use atoll_model::{RegionName, ServiceName};
 use atoll_process::files::keep;
 use atoll_process::network::inbound::INGRESS_ADDRESS;
 use atoll_process::network::launcher::HOSTNAME_FILE;
-use atoll_routing::instance_address::instance_address;
+use atoll_routing::instance_address::{instance_address, service_address};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -29,10 +29,14 @@ pub(crate) fn hostname(instance: &InstanceRecord) -> Option<String> {
 impl NetworkIdentity {
     /// `None` if its manifest asks for none, or its host can't give it one.
     pub(crate) fn of(instance: &InstanceRecord, region: &RegionName, lacks_tap: bool) -> Option<Self> {
-        let is_possible = instance.is_isolated && !lacks_tap;
+        let (is_possible, cluster) = (instance.is_isolated && !lacks_tap, instance.cluster.to_string());
         Some(Self {
             hostname: hostname(instance).filter(|_| is_possible)?,
-            address: instance_address(&instance.cluster.to_string(), region.as_str(), &instance.hostname()),
+            address: if instance.has_service_address {
+                service_address(&cluster)
+            } else {
+                instance_address(&cluster, region.as_str(), &instance.hostname())
+            },
         })
     }
 

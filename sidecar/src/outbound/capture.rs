@@ -18,7 +18,7 @@ use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS,
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::listen::ConnectionCap;
 use atoll_proxy::net::workers::spawn_task;
-use atoll_routing::instance_address::{is_instance_address, is_virtual_address};
+use atoll_routing::instance_address::is_instance_address;
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use identity::NetworkIdentity;
 use std::cell::RefCell;
@@ -89,15 +89,16 @@ impl Capture {
         if first.pid == 0 {
             return;
         }
-        let addresses = AddressBook::load(network.names_file.as_ref(), &self.caller.own);
+        let identity = NetworkIdentity::of(state);
+        let addresses = AddressBook::load(network.names_file.as_ref(), &self.caller.own, identity.is_some());
         let selector = format!("{}.{}", state.hostname, state.region).parse().ok();
         let own_name = selector.map(|selector| MeshName::from(self.caller.own.clone()).with(selector));
         let loopback_ports =
             Vec::from_iter(network.loopback_ports.iter().filter_map(|port| u16::try_from(*port).ok()));
         let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
-        if let Err(cause) = namespace.and_then(|namespace| {
-            self.start(namespace, own_name, NetworkIdentity::of(state), addresses, &loopback_ports)
-        }) {
+        if let Err(cause) = namespace
+            .and_then(|namespace| self.start(namespace, own_name, identity, addresses, &loopback_ports))
+        {
             error!(pid = first.pid, %cause, "the instance's network can't be set up");
             self.error = Some(cause.to_string());
         }
@@ -146,16 +147,14 @@ impl Capture {
 impl CapturedNetwork {
     /// Learns which instance or service has an address that the program knows from a peer. Returns false if it leads nowhere.
     async fn locate(&self, address: Ipv4Addr) -> bool {
-        let is_virtual = is_virtual_address(address) && self.identity.is_some();
-        if !(is_instance_address(address) || is_virtual) || self.addresses.borrow().target(address).is_some()
-        {
+        if !is_instance_address(address) || self.addresses.borrow().target(address).is_some() {
             return true;
         }
         let Some(_permit) = self.queries.admit(&self.caller.metrics) else { return false };
         match Box::pin(self.caller.mesh.find_instance(&self.caller.own, &address.to_string())).await {
-            Some(name) => self.addresses.borrow_mut().address(Target::Service(name)) == Some(address),
+            Some(name) => self.addresses.borrow_mut().add(address, Target::Service(name)),
             // COMPAT(3a0bc0ae): there, it is an address outside the platform.
-            None => self.identity.is_none() || is_virtual,
+            None => self.identity.is_none(),
         }
     }
 

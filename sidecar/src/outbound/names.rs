@@ -2,7 +2,7 @@
 
 use atoll_model::{ClusterName, InstanceSelector};
 use atoll_proxy::http::headers::{self, set};
-use atoll_routing::instance_address::instance_address;
+use atoll_routing::instance_address::{instance_address, service_address};
 use http::HeaderMap;
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -42,10 +42,13 @@ impl MeshName {
         Self { cluster: self.cluster.clone(), selector: Some(selector) }
     }
 
-    /// The address of the instance, if it names a single one.
-    pub(crate) fn instance_address(&self) -> Option<Ipv4Addr> {
-        let InstanceSelector { region, hostname } = self.selector.as_ref()?;
-        Some(instance_address(&self.cluster.to_string(), region.as_str(), hostname.as_ref()?))
+    /// The address on which all nodes agree. The name of a region has none.
+    pub(crate) fn mesh_address(&self) -> Option<Ipv4Addr> {
+        let cluster = self.cluster.to_string();
+        let Some(InstanceSelector { region, hostname }) = &self.selector else {
+            return Some(service_address(&cluster));
+        };
+        Some(instance_address(&cluster, region.as_str(), hostname.as_ref()?))
     }
 
     /// Tells the gateway about the selector.

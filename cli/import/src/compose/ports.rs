@@ -145,6 +145,24 @@ fn is_sentinel(draft: &Draft) -> bool {
         .any(|word| word.contains("--sentinel") || word.contains("-sentinel ") || word.ends_with("-sentinel"))
 }
 
+/// Gives each Redis server of an app with Sentinel a single address. Sentinel would take the address of a server's name
+/// and that of its calls for two servers, and a failover could leave no master.
+pub(super) fn settle_sentinel(drafts: &mut [Draft], notes: &mut Notes) {
+    let is_redis = |draft: &Draft| {
+        of_store(draft)
+            .and(draft.base_image())
+            .is_some_and(|image| images::store_port(&image) == Some(REDIS_PORT))
+    };
+    if !drafts.iter().any(is_sentinel) {
+        return;
+    }
+    for draft in drafts.iter_mut().filter(|draft| is_redis(draft)) {
+        draft.service.strategy = Some("immediate");
+        let what = "a deploy stops it before it starts it again, so that it keeps its address for Sentinel";
+        notes.assumed(draft.service.line, &draft.key, what);
+    }
+}
+
 /// Whether the command of a database's image starts a client, or only waits.
 fn runs_tool(draft: &Draft) -> bool {
     let words = draft.words().flat_map(|text| text.split_whitespace());
@@ -181,12 +199,6 @@ fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {
 /// Chooses the main port, its protocol, and whether edges serve it.
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     let (store, own) = (of_store(draft), number_in(draft, &["PORT"]));
-    if store.is_some() && is_sentinel(draft) {
-        let what = "a server's name and its calls have two addresses here, which Sentinel takes for two servers, \
-                    so a second failover can leave no master: set `announce-hostnames`, and each server's \
-                    `replica-announce-ip` to its name";
-        notes.lost(draft.service.line, &draft.key, what);
-    }
     let mut ports = draft.ports.clone();
     ports.extend(store.map(|number| Port::unpublished(draft.service.line, number)));
     ports.sort_by_key(|port| {

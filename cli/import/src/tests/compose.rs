@@ -302,9 +302,13 @@ fn redis_listens_where_its_configuration_says() {
         ("command: redis-server /etc/r.conf, expose: [16379, 6379]", 6379),
         ("expose: [6380]", 6379),
     ] {
-        let (manifest, import) = deployed(&format!("services: {{ r: {{ image: redis, {settings} }} }}"), &[]);
+        let (manifest, _) = deployed(&format!("services: {{ r: {{ image: redis, {settings} }} }}"), &[]);
         assert_eq!(port(&manifest, "r").0, Some(expected), "{settings}");
-        assert_eq!(has_note(&import, 1, "two addresses"), settings.contains("sentinel"), "{settings}");
+        assert_eq!(
+            service(&manifest, "r").has_service_address(),
+            settings.contains("sentinel"),
+            "{settings}"
+        );
     }
 }
 

@@ -17,7 +17,8 @@ pub(crate) fn place(
     placement: &Placement,
     spec: &ServiceSpec,
 ) -> Result<(), StoreError> {
-    let mut body = placement_body(change, placement, spec);
+    let has_service_address = spec.has_service_address();
+    let mut body = record::Placement { has_service_address, ..placement_body(change, placement, spec) };
     add_url(change, context, placement, &mut body);
     body.set_state(wire_state(placement.state));
     change.put(placement)?;
@@ -69,6 +70,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             .get::<PlatformDefaults>(PlatformDefaults::TAIL)
             .unwrap_or_default()
             .isolate_networks,
+        has_service_address: false,
         build: String::new(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
@@ -88,10 +90,11 @@ fn add_url(change: &Change<'_>, context: &Context, placement: &Placement, body: 
     spec.env.entry(VARIABLE.to_owned()).or_insert_with(|| https_url(&domain, context.https_port));
 }
 
-/// A shared volume's only writer may keep its data by hostname, as an owner does. Hosts don't know the instance counts.
+/// A shared volume's only writer may keep its data by hostname, as an owner does, and a hostname must resolve to the
+/// instance's address. Hosts don't know the instance counts.
 fn with_hostname<'a>(placement: &Placement, spec: &'a ServiceSpec) -> Cow<'a, ServiceSpec> {
     let mut result = Cow::Borrowed(spec);
-    if spec.network_identity && spec.sole_writes().next().is_some() {
+    if spec.has_service_address() || (spec.network_identity && spec.sole_writes().next().is_some()) {
         result.to_mut().hostname.get_or_insert_with(|| placement.cluster.service.to_string());
     }
     result

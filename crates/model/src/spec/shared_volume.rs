@@ -48,7 +48,7 @@ impl ServiceSpec {
 
     /// The shared volumes that it writes, if it never has two instances. Its program may then rely on being alone.
     pub fn sole_writes(&self) -> impl Iterator<Item = &SharedVolume> {
-        let is_single = self.regions.values().map(|scale| u64::from(scale.max)).sum::<u64>() == 1;
+        let is_single = self.is_single();
         self.shared_volumes.iter().filter(move |shared| is_single && !shared.read_only)
     }
 

@@ -1223,6 +1223,9 @@ pub struct Placement {
     /// Whether a host with `network = "auto"` gives the instance a network of its own.
     #[prost(bool, tag = "8")]
     pub isolate_by_default: bool,
+    /// Whether the instance has its service's address, in place of one of its own.
+    #[prost(bool, tag = "9")]
+    pub has_service_address: bool,
     /// For a job that builds the spec's bundle: `atoll_model::build::BuildOrder` as JSON.
     #[prost(string, tag = "100")]
     pub build: ::prost::alloc::string::String,

@@ -128,6 +128,9 @@ pub struct IsolatedNetwork {
     /// The TCP ports of 127.0.0.1 that lead to the host's, unless the program listens there.
     #[prost(uint32, repeated, tag = "6")]
     pub loopback_ports: ::prost::alloc::vec::Vec<u32>,
+    /// As in `Placement`.
+    #[prost(bool, tag = "7")]
+    pub has_service_address: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
@@ -228,7 +231,7 @@ pub struct ServiceLookup {
     /// Only if a region is asked about: its instances, as `hostname` in `Endpoint`.
     #[prost(string, repeated, tag = "6")]
     pub hostnames: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Only in a search for an instance: its full name. Without one, `regions` has the other regions to ask.
+    /// Only in a search for an address or an id: the full name of its owner. Without one, `regions` has the other regions to ask.
     #[prost(string, tag = "7")]
     pub instance: ::prost::alloc::string::String,
     /// Whether the platform does not run it, so that it has no sidecars.

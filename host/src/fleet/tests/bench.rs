@@ -305,6 +305,7 @@ impl Bench {
             volumes,
             volumes_exist,
             isolate_by_default: false,
+            has_service_address: false,
         };
         self.placed.insert(instance.clone(), assignment);
         self.place_again(&instance);

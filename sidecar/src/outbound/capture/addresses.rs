@@ -2,7 +2,7 @@
 
 use crate::outbound::names::MeshName;
 use atoll_model::ClusterName;
-use atoll_routing::instance_address::{service_key, virtual_addresses};
+use atoll_routing::hashing::key_of;
 use std::collections::{HashMap, VecDeque};
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -12,6 +12,8 @@ use tracing::warn;
 
 /// Most names. Beyond that, the oldest names of external hosts and of single instances are forgotten.
 const NAMES_MAX: usize = 4096;
+/// The range of virtual addresses, 198.19.0.0/16, which RFC 2544 keeps off the internet.
+const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
 
 /// What an address leads to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -25,15 +27,18 @@ pub(super) enum Target {
 #[derive(Debug)]
 pub(super) struct AddressBook {
     file: PathBuf,
+    /// Whether services resolve to their mesh addresses. Without a network identity, they keep those of earlier releases.
+    uses_service_addresses: bool,
     targets: HashMap<Ipv4Addr, Target>,
     addresses: HashMap<Target, Ipv4Addr>,
     oldest_first: VecDeque<Ipv4Addr>,
 }
 
 impl AddressBook {
-    pub(super) fn load(file: &Path, own: &ClusterName) -> Self {
-        let (targets, addresses) = Default::default();
-        let mut book = Self { file: file.to_owned(), targets, addresses, oldest_first: VecDeque::new() };
+    pub(super) fn load(file: &Path, own: &ClusterName, uses_service_addresses: bool) -> Self {
+        let (targets, addresses, oldest_first) = Default::default();
+        let mut book =
+            Self { file: file.to_owned(), uses_service_addresses, targets, addresses, oldest_first };
         let entry = |line: &str| {
             let (address, rest) = line.strip_suffix('\n')?.split_once(' ')?;
             let target = match rest.split_once(' ')? {
@@ -59,16 +64,34 @@ impl AddressBook {
         if let Some(address) = self.addresses.get(&target) {
             return Some(*address);
         }
-        if self.targets.len() >= NAMES_MAX && !self.evict() {
-            return None;
+        let first = key_of(&described(&target));
+        let nth = |n: u64| Ipv4Addr::from(NETWORK.to_bits() | (first.wrapping_add(n) & 0xffff) as u32);
+        // Some programs take addresses that end in 0 or 255 for networks.
+        let is_free =
+            |address: &Ipv4Addr| !matches!(address.octets()[3], 0 | 255) && self.target(*address).is_none();
+        let of_mesh = match &target {
+            Target::Service(name) if name.selector.is_some() || self.uses_service_addresses => {
+                name.mesh_address()
+            }
+            _ => None,
+        };
+        let address = of_mesh.into_iter().chain((0..=0xffff).map(nth)).find(is_free)?;
+        self.add(address, target).then_some(address)
+    }
+
+    /// Records what an address leads to. Returns false if the book is full of services.
+    pub(super) fn add(&mut self, address: Ipv4Addr, target: Target) -> bool {
+        // Several connections may have looked for it at once.
+        if self.target(address) == Some(&target) {
+            return true;
         }
-        let is_free = |address: &Ipv4Addr| self.target(*address).is_none();
-        let of_instance = if let Target::Service(name) = &target { name.instance_address() } else { None };
-        let address = of_instance.into_iter().chain(virtual_addresses(&described(&target))).find(is_free)?;
+        if self.targets.len() >= NAMES_MAX && !self.evict() {
+            return false;
+        }
         let file = OpenOptions::new().append(true).create(true).open(&self.file);
         self.saved(file.and_then(|mut file| file.write_all(line(address, &target).as_bytes())));
         self.insert(address, target);
-        Some(address)
+        true
     }
 
     fn insert(&mut self, address: Ipv4Addr, target: Target) {
@@ -110,7 +133,7 @@ impl AddressBook {
 
 fn described(target: &Target) -> String {
     match target {
-        Target::Service(name) => service_key(name),
+        Target::Service(name) => format!("service {name}"),
         Target::Host(name) => format!("host {name}"),
     }
 }
@@ -129,14 +152,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (file, own) = (folder.path().join("names"), "o/shop/web".parse().unwrap());
         let db = Target::Service(MeshName::sibling("db", &own).unwrap());
-        let mut book = AddressBook::load(&file, &own);
+        let mut book = AddressBook::load(&file, &own, false);
         let of_db = book.address(db.clone()).unwrap();
         for n in 0..2 * NAMES_MAX {
             let host = Target::Host(format!("h{n}.example.com"));
             let address = book.address(host.clone()).unwrap();
             assert_eq!(book.target(address), Some(&host));
         }
-        let again = AddressBook::load(&file, &own);
+        let again = AddressBook::load(&file, &own, false);
         assert!(again.targets == book.targets && again.targets.len() <= NAMES_MAX);
         assert_eq!(again.target(of_db), Some(&db));
     }

@@ -155,7 +155,7 @@ impl Mesh {
         Ok(Some((names, u16::try_from(said.port).ok().filter(|port| *port != 0).unwrap_or(80))))
     }
 
-    /// Finds the instance with an address or an id, in any region and app of the organization of `own`.
+    /// Finds the instance or service with an address or an id, in any region and app of the organization of `own`.
     pub(crate) async fn find_instance(&self, own: &ClusterName, key: &str) -> Option<MeshName> {
         let name = MeshName::from(own.clone());
         let near = self.send_lookup(&name, Some(key)).await.ok()?;

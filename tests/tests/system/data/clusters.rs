@@ -151,3 +151,41 @@ fn etcd() {
     require!("basics", "root", "namespaces", "etcd");
     ETCD.check();
 }
+
+/// Sentinel knows the first master by its name, and later by the address from which it calls its successor.
+#[test]
+fn redis_sentinel() {
+    require!("basics", "root", "namespaces", "redis");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let service = |name: &str, port: u16, settings: &str, options: &str| {
+        let script = format!(
+            "cd $VOLUME_DATA; printf 'protected-mode no\\n{settings}' >redis.conf; exec redis-server redis.conf {options}"
+        );
+        format!(
+            "[service.{name}]\nrun = ['sh', '-c', {script:?}]\nfiles = []\nprotocol = 'tcp'\nport = {port}\n\
+             volume = [{{ name = 'data' }}]\n"
+        )
+    };
+    let servers = service("one", 6379, "", "") + &service("two", 6379, "replicaof one 6379", "");
+    let manifest = format!("manifest = 2\napp = 'notes'\nregions.cdg.min = 1\n{servers}");
+    platform.deploy(&platform.manifest("notes", &manifest));
+    let settings = "sentinel resolve-hostnames yes\\nsentinel monitor notes one 6379 1\\n\
+                    sentinel failover-timeout notes 5000";
+    let sentinel = service("sentinel", 26379, settings, "--sentinel");
+    platform.deploy(&platform.manifest("notes", &(manifest + &sentinel)));
+
+    let ask = |command: &str| {
+        let script = format!("redis-cli {command}");
+        platform.atoll().run(&["exec", "notes/sentinel", "--", "sh", "-c", &script]).expect_code(0).stdout
+    };
+    let patience = Duration::from_secs(120);
+    for (master, replica) in [("two", "one"), ("one", "two")] {
+        wait_until("a failover starts", patience, || ask("-p 26379 sentinel failover notes") == "OK\n");
+        wait_until("the roles have changed", patience, || {
+            ask(&format!("-h {master} role")).starts_with("master")
+                && ask(&format!("-h {replica} info replication")).contains("master_link_status:up")
+        });
+        assert_eq!(ask(&format!("-h {master} set last {master}")), "OK\n");
+    }
+    assert!(ask("-p 26379 info sentinel").contains("slaves=1,"));
+}

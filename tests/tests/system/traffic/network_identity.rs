@@ -92,6 +92,7 @@ fn calls_come_from_an_address_that_leads_back() {
     let (web, db) = (within("web", "own"), within("db", "own"));
 
     let resolved = within("six", "socket.gethostbyname('db')");
+    assert_eq!(resolved, db, "a single instance with a volume has its service's address");
     assert_eq!(
         within("web", &format!("tcp('{resolved}', 5432)")),
         format!("{web} {db}"),
@@ -123,6 +124,29 @@ fn calls_come_from_an_address_that_leads_back() {
     });
     let _restarted = platform.atoll().run(&["restart", "shop/db"]).expect_code(0);
     assert_eq!(within("db", &format!("{identity}, own")), format!("db True {db}"));
+}
+
+#[test]
+fn a_single_instance_has_its_service_s_address_until_the_service_grows() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let deploy_with = |count: u32| {
+        let keys = format!("port = 4000\nrelease.strategy = 'immediate'\nregions.cdg.min = {count}");
+        deploy(&platform, "shop", &[("web", ":3000", "port = 3000"), ("queue", ":4000", &keys)], "");
+    };
+    let within =
+        |service: &str, expression: &str| evaluate(&platform, &format!("shop/{service}"), expression);
+    deploy_with(1);
+    let address = within("web", "socket.gethostbyname('queue')");
+    assert_eq!(within("queue", "tcp('web', 3000).split()[0]"), address);
+    let _restarted = platform.atoll().run(&["restart", "shop/queue"]).expect_code(0);
+    assert_eq!(within("queue", "socket.gethostname(), own"), format!("queue {address}"));
+
+    deploy_with(2);
+    let answering = format!("{{tcp('{address}', 4000).split()[1] for _ in range(40)}}");
+    wait_until("a cached address leads to both instances, which have their own", SOON, || {
+        within("web", &format!("len({answering} - {{'{address}'}})")) == "2"
+    });
 }
 
 #[test]
