@@ -22,6 +22,8 @@ pub struct Candidate<'a> {
     pub region: &'a RegionName,
     /// Measured round-trip time to its gateways; `None` before the first measurement.
     pub rtt: Option<Duration>,
+    /// Whether that time rests on so few samples that a busy machine may have delayed all of them.
+    pub provisional: bool,
     /// Health of the cluster in this region.
     pub health: Health,
     /// Whether one of its gateways can be reached.
@@ -33,7 +35,7 @@ pub struct Candidate<'a> {
     /// Whether to skip it for this request, because it was tried or has just refused.
     pub excluded: bool,
     /// Whether it is the chooser's own region, which is preferred over regions that are about as near (within the
-    /// hysteresis).
+    /// hysteresis), and over all others while its round-trip time is provisional.
     pub home: bool,
 }
 
@@ -147,7 +149,7 @@ pub fn choose(
     let returns = |i: &usize| {
         let away = current.is_some_and(|current| current != *i);
         let bound = if away { hysteresis.half() } else { hysteresis };
-        !enough_nearer(&candidates[nearest], &candidates[*i], bound)
+        candidates[*i].provisional || !enough_nearer(&candidates[nearest], &candidates[*i], bound)
     };
     let home = (0..candidates.len()).filter(fit).find(|i| candidates[*i].home).filter(returns);
     let kept = home.or_else(|| current.filter(holds));

@@ -10,6 +10,7 @@ fn up(region: &RegionName, rtt_ms: u64) -> Candidate<'_> {
     Candidate {
         region,
         rtt: Some(Duration::from_millis(rtt_ms)),
+        provisional: false,
         health: Health::Full,
         tunnel_up: true,
         draining: false,
@@ -104,6 +105,7 @@ fn candidates<'a>(names: &'a [RegionName], facts: &[Facts]) -> Vec<Candidate<'a>
         .map(|(region, f)| Candidate {
             region,
             rtt: f.rtt.map(Duration::from_millis),
+            provisional: false,
             health: health(f.health),
             tunnel_up: f.tunnel_up,
             draining: f.draining,
@@ -154,6 +156,18 @@ fn the_own_region_wins_among_those_as_near() {
     let near = choose(2, 1);
     assert_eq!((near.chosen, near.verdicts[0]), (Some(0), CandidateStatus::Home));
     assert_eq!(choose(40, 10).chosen, Some(1));
+}
+
+#[test]
+fn the_own_region_is_not_left_for_its_first_round_trips() {
+    let (fra, was) = (name("fra"), name("was"));
+    let chosen = |provisional, health| {
+        let home = Candidate { home: true, provisional, health, ..up(&fra, 15) };
+        choose(&[home, up(&was, 1)], None, Hysteresis::default()).chosen
+    };
+    assert_eq!(chosen(true, Health::Full), Some(0));
+    assert_eq!(chosen(false, Health::Full), Some(1));
+    assert_eq!(chosen(true, Health::None), Some(1));
 }
 
 #[test]

@@ -102,7 +102,7 @@ const BY_GATEWAY: &str = "atoll_host_calls_total{how=\"gateway\"}";
 
 fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
     for (edge, region) in platform.edges().iter().zip(["cdg", "was"]) {
-        // No distance separates the regions, and a new tunnel's first round trips measure how busy the machine is.
+        // A deploy ends once each edge reaches any region, which need not be its own yet.
         let body = atoll_testkit::wait_for("the edge uses its own region", SOON, || {
             let answer = platform.curl(edge, "shop", "/products").run();
             assert_eq!(answer.status, 200, "{answer:?}");

@@ -108,6 +108,7 @@ pub(super) fn decide(
         .map(|view| Candidate {
             region: &view.region,
             rtt: view.rtt,
+            provisional: view.provisional,
             health: view.health,
             tunnel_up: view.tunnel_up,
             draining: view.draining,

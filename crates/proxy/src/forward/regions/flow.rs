@@ -170,6 +170,7 @@ mod tests {
         RegionView {
             region: region.parse().unwrap(),
             rtt: Some(Duration::from_millis(rtt_ms)),
+            provisional: false,
             health: if load == Some((0, 0)) { Health::None } else { Health::Full },
             tunnel_up: true,
             draining: false,

@@ -13,6 +13,8 @@ pub(super) struct RegionView {
     pub(super) region: RegionName,
     /// Shortest round trip of the region's tunnels.
     pub(super) rtt: Option<Duration>,
+    /// Whether all of those tunnels are too new to be sure of it.
+    pub(super) provisional: bool,
     /// Health of the cluster in this region.
     pub(super) health: Health,
     /// Whether one of the region's gateways can be reached.
@@ -82,6 +84,7 @@ fn region_view(
     RegionView {
         region: region.clone(),
         rtt: rtts,
+        provisional: up().all(|(_, state)| state.is_rtt_provisional),
         health,
         tunnel_up: up().next().is_some(),
         draining,

@@ -66,6 +66,8 @@ pub struct TunnelState {
     /// Shortest round trip of the last ten seconds, over all connections. Keeps its last value while there is no
     /// connection; `None` before the first.
     pub rtt: Option<Duration>,
+    /// Whether that time rests on the first few pings.
+    pub is_rtt_provisional: bool,
     /// Whether the gateway is shutting down.
     pub draining: bool,
     /// When it last said so.
@@ -84,7 +86,9 @@ impl TunnelState {
         let rest = |state: &Self| {
             (state.connected, state.connected_at, state.degraded, state.rtt, state.draining, state.drained_at)
         };
-        rest(self) == rest(other) && Arc::ptr_eq(&self.headroom, &other.headroom)
+        rest(self) == rest(other)
+            && self.is_rtt_provisional == other.is_rtt_provisional
+            && Arc::ptr_eq(&self.headroom, &other.headroom)
     }
 }
 
@@ -420,6 +424,7 @@ impl Session {
                 let connected_at = self.live.set(self.draining).then(|| now.into_std());
                 self.shared.update(|state| {
                     state.rtt = Some(rtt);
+                    state.is_rtt_provisional = self.shared.rtt.borrow().is_provisional();
                     state.connected_at = connected_at.or(state.connected_at);
                 });
             }

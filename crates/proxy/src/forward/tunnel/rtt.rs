@@ -44,6 +44,11 @@ impl Rtt {
         }
         self.least.front().map_or(measured, |sample| sample.rtt)
     }
+
+    /// Whether the window has yet to fill.
+    pub(crate) const fn is_provisional(&self) -> bool {
+        self.count < SAMPLES_MIN
+    }
 }
 
 #[cfg(test)]
