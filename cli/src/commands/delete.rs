@@ -28,7 +28,7 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
     let app = app_or_here(args.app)?;
     let api = api_to_change(global)?;
     note_volumes(&api, &app).await;
-    let is_undeployed = undeployed::find(&api, &app).await.is_some();
+    let is_undeployed = undeployed::find(&api, &app).await?.is_some();
     if on_terminal && !args.yes {
         let what = match is_undeployed {
             true => format!("{} is not deployed, but may have variables and secrets", out::harmless(&app)),

@@ -17,8 +17,8 @@ pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
     let api = api(global)?;
     let mut status = match api.get(&format!("/v1/status/{}", encode(&app))).await {
         Err(failure) if failure.exit == Exit::Failed => match undeployed::find(&api, &app).await {
-            Some(undeployed) => return Err(undeployed::failure(&api, undeployed).await),
-            None => return Err(failure),
+            Ok(Some(undeployed)) => return Err(undeployed::failure(&api, undeployed).await),
+            _ => return Err(failure),
         },
         status => status?,
     };

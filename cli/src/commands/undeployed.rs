@@ -1,7 +1,7 @@
 //! Reports and deletes undeployed apps: those whose first build or deploy has not succeeded.
 
 use crate::api::{Api, encode};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
 use atoll_api_types::apps::UndeployedApp;
 use atoll_api_types::decode;
@@ -13,8 +13,12 @@ const LIST: &str = "/v1/undeployed-apps";
 const OUTPUT_LINES: usize = 20;
 
 /// `None` also if control's version knows no such apps.
-pub(super) async fn find(api: &Api, app: &str) -> Option<UndeployedApp> {
-    decode(&api.get_if_known(&format!("{LIST}/{}", encode(app))).await.ok()??).ok()
+pub(super) async fn find(api: &Api, app: &str) -> Outcome<Option<UndeployedApp>> {
+    match api.get_if_known(&format!("{LIST}/{}", encode(app))).await {
+        // The command's own request says what the token lacks.
+        Err(failure) if failure.exit == Exit::NotAuthorized => Ok(None),
+        answer => Ok(answer?.as_ref().map(decode).transpose()?),
+    }
 }
 
 pub(super) async fn delete(api: &Api, app: &str) -> Outcome {

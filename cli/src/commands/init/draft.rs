@@ -91,7 +91,7 @@ impl Draft {
             import.and_then(|import| atoll_manifest::parse(&import.manifest, FILE, &self.folder).ok());
         let app = imported.map_or_else(|| self.own_name(), |manifest| manifest.app);
         let is_taken = api.get_if_known(&format!("/v1/apps/{app}")).await?.is_some()
-            || crate::commands::undeployed::find(api, app.as_str()).await.is_some();
+            || crate::commands::undeployed::find(api, app.as_str()).await?.is_some();
         Ok(is_taken.then_some(app))
     }
 
