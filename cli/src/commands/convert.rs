@@ -61,6 +61,10 @@ fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
             "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that, which `atoll exec SERVICE -- hostname` prints",
         ),
         (
+            spec.is_database() && !spec.scrub_command.is_empty(),
+            "unless it is a known database, its `scrub_command` now runs on its volumes before it starts, and no longer as its client",
+        ),
+        (
             spec.schedule.is_none() && (spec.fixed_port().is_some() || spec.protocol == Protocol::None),
             "the app's services can reach the ports that it opens beyond loopback",
         ),
