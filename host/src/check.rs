@@ -9,6 +9,7 @@ use crate::procfs::{self, Listener, NotOurs};
 use atoll_model::CheckKind;
 use atoll_process::network::connect;
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::Stdio;
@@ -56,7 +57,7 @@ pub(crate) enum CheckError {
     /// The port does not accept connections.
     #[error("cannot connect to port {0}: {1}")]
     Connect(u16, io::Error),
-    /// The program in the container listens elsewhere, or not yet.
+    /// The program in the container has no listener that the host can see.
     #[error(
         "nothing listens on port {0} of the container: let its program listen on $PORT, or name its port with `port`"
     )]
@@ -211,7 +212,10 @@ impl Target {
     async fn refused(&self, cause: io::Error) -> CheckError {
         match cause.kind() {
             _ if self.is_named => CheckError::Connect(self.port, cause),
-            io::ErrorKind::ConnectionRefused if self.is_container => CheckError::InContainer(self.port),
+            io::ErrorKind::ConnectionRefused if self.is_container => match self.is_own().await {
+                Err(elsewhere @ CheckError::Port(NotOurs::Elsewhere { .. })) => elsewhere,
+                _ => CheckError::InContainer(self.port),
+            },
             io::ErrorKind::ConnectionRefused if self.network.is_some() => {
                 self.is_own().await.err().unwrap_or(CheckError::Connect(self.port, cause))
             }
@@ -224,6 +228,14 @@ impl Target {
         let looked = tokio::task::spawn_blocking(move || target.look());
         let failed = |cause: tokio::task::JoinError| NotOurs::Unknown(self.port, cause.to_string());
         Ok(looked.await.map_err(failed)??)
+    }
+
+    /// A container's processes are its engine's children, and so not of the family.
+    fn processes(&self) -> BTreeSet<u32> {
+        match self.network.as_ref().filter(|_| self.is_container).and_then(FirstProcess::get) {
+            Some(first) => ProcessFamily::unmarked(first.pid).members(),
+            None => self.family.members(),
+        }
     }
 
     fn look(&self) -> Result<(), NotOurs> {
@@ -241,7 +253,7 @@ impl Target {
             Ok(listener) => seen.listener = Some(listener),
             Err(NotOurs::Nobody(port)) => {
                 if seen.elsewhere_due <= Instant::now() {
-                    seen.elsewhere = procfs::addresses_of(self.family.members());
+                    seen.elsewhere = procfs::addresses_of(self.processes());
                     seen.elsewhere.retain(|address| address.port() != crate::ports::AGENT_PORT);
                     // The program may have opened its port just now.
                     if seen.elsewhere.iter().any(|at| procfs::is_own(*at, self.port)) {

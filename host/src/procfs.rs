@@ -37,7 +37,7 @@ pub(crate) enum NotOurs {
     /// Nothing listens on the port.
     #[error("nothing listens on 127.0.0.1:{0} yet")]
     Nobody(u16),
-    /// The program listens on other ports.
+    /// The program listens on other ports. `atoll launch` reads them from this message.
     #[error("it listens on {}, not on 127.0.0.1:{port}: pass it $PORT, or set `port = {}`", listed(at), at.first().map_or(0, SocketAddr::port))]
     Elsewhere {
         /// The port that the instance was given.

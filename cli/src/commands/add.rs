@@ -1,6 +1,6 @@
 //! `atoll add`
 
-mod edit;
+pub(super) mod edit;
 mod template;
 
 use super::deploy::parse_manifest;

@@ -1,6 +1,8 @@
 //! `atoll launch`
 
 mod first_request;
+mod open_port;
+mod unused_databases;
 mod variables;
 
 use super::init::{Draft, FILE};
@@ -24,7 +26,8 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     // What is written depends on the platform's hosts, so nothing is written without one.
     let _reachable: Ready = api(global)?.readiness().await?;
     let (mut values, mut required) = (variables::given(&args).await?, Vec::new());
-    if !Path::new(FILE).exists() {
+    let is_detected = !Path::new(FILE).exists();
+    if is_detected {
         required = write_manifest(&args, global).await?;
     } else if args.init.dockerfile || args.init.no_databases {
         return Err(Failure::usage(format!("{FILE} already exists, and these options are for a new one"))
@@ -44,8 +47,17 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
         return Ok(());
     }
-    deploy::run(DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() }, global).await?;
-    first_request::check(&api(global)?, deploy::parse_manifest(Path::new(FILE))?.app.as_str()).await
+    let deploy_args = || DeployArgs { of: args.init.app.clone(), file: FILE.into(), ..DeployArgs::default() };
+    // Each round gives one more service a `port`.
+    while let Err(failure) = deploy::run(deploy_args(), global).await {
+        if !(is_detected && open_port::adopt(Path::new(FILE), &failure)?) {
+            return Err(failure);
+        }
+    }
+    let (api, manifest) = (api(global)?, deploy::parse_manifest(Path::new(FILE))?);
+    first_request::check(&api, manifest.app.as_str()).await?;
+    unused_databases::note(&api, &manifest).await;
+    Ok(())
 }
 
 /// Returns the variables that the app needs besides.

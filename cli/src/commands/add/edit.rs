@@ -1,4 +1,4 @@
-//! Adds a database to a manifest's text, and keeps its comments and layout.
+//! Adds a database or a port to a manifest's text, and keeps its comments and layout.
 
 use super::template::DatabaseService;
 use atoll_model::{RegionName, ServiceName};
@@ -6,19 +6,30 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, RawString, TomlError, Val
 
 /// The text of a valid manifest.
 #[derive(Debug)]
-pub(super) struct ManifestText {
+pub(in crate::commands) struct ManifestText {
     document: DocumentMut,
     has_crlf: bool,
 }
 
 impl ManifestText {
-    pub(super) fn parse(text: &str) -> Result<Self, TomlError> {
+    pub(in crate::commands) fn parse(text: &str) -> Result<Self, TomlError> {
         Ok(Self { document: text.parse()?, has_crlf: text.contains("\r\n") })
     }
 
     /// The first one of `[regions]`, in the order of the file.
     pub(super) fn first_region(&self) -> Option<RegionName> {
         self.document.get("regions")?.as_table_like()?.iter().next()?.0.parse().ok()
+    }
+
+    /// Returns the text with a service's `port`; `None` if it has one.
+    pub(in crate::commands) fn with_port(mut self, service: &ServiceName, port: u16) -> Option<String> {
+        let table = child(self.document.get_mut("service")?, service.as_str())?;
+        table.get("port").is_none().then(|| insert(table, "port", i64::from(port).into()))?;
+        Some(self.with_line_endings(self.document.to_string()))
+    }
+
+    fn with_line_endings(&self, text: String) -> String {
+        if self.has_crlf { text.replace("\r\n", "\n").replace('\n', "\r\n") } else { text }
     }
 
     /// Returns the text with the service, its password, and its URL in `variable` of each client.
@@ -51,10 +62,7 @@ impl ManifestText {
             None => format!("[secrets]\n{secret} = {generated}\n\n"),
         };
         let edited = self.document.to_string();
-        let mut edited = format!("{}\n\n{secrets}", edited.trim_end());
-        if self.has_crlf {
-            edited = edited.replace("\r\n", "\n").replace('\n', "\r\n");
-        }
+        let edited = self.with_line_endings(format!("{}\n\n{secrets}", edited.trim_end()));
         // Its scripts must not get carriage returns.
         edited + &service.text()
     }

@@ -71,6 +71,37 @@ fn nothing_of_a_running_app_goes_without_a_word() {
 }
 
 #[test]
+fn the_only_open_port_is_used() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("fixed");
+    fs::write(folder.join("serve.py"), SERVER.replace("int(sys.argv[1])", "1500 * 2")).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 serve.py").unwrap();
+    fs::write(folder.join("page"), "launched").unwrap();
+    let _launched = platform.atoll().run_in(&folder, &["launch", "--yes"]).expect_code(0);
+    assert!(fs::read_to_string(folder.join("atoll.toml")).unwrap().contains("port = 3000"));
+    assert_eq!(platform.curl(&platform.edges()[0], "fixed", "/page").run().text(), "launched");
+}
+
+#[test]
+fn a_launch_names_the_database_that_is_not_used() {
+    require!("basics", "redis");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("notes");
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments).expect_code(0);
+    let client = "import os, socket, urllib.parse\nurl = urllib.parse.urlparse(os.environ['USED'])\n\
+                  while socket.socket().connect_ex((url.hostname, url.port)): __import__('time').sleep(0.1)\n";
+    fs::write(folder.join("serve.py"), format!("{client}{SERVER}")).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 serve.py $PORT").unwrap();
+    let _written = atoll(&["init"]);
+    for (name, variable) in [("used", "USED"), ("idle", "IDLE")] {
+        let _added = atoll(&["add", "redis", "--name", name, "--variable", variable, "--runtime", "host"]);
+    }
+    let output = atoll(&["launch", "--yes"]).stderr;
+    assert!(output.contains("connected to `idle`") && !output.contains("connected to `used`"), "{output}");
+}
+
+#[test]
 fn a_launch_fails_if_the_app_answers_with_errors() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
