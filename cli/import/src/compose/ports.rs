@@ -149,9 +149,8 @@ fn is_sentinel(draft: &Draft) -> bool {
 /// and that of its calls for two servers, and a failover could leave no master.
 pub(super) fn settle_sentinel(drafts: &mut [Draft], notes: &mut Notes) {
     let is_redis = |draft: &Draft| {
-        of_store(draft)
-            .and(draft.base_image())
-            .is_some_and(|image| images::store_port(&image) == Some(REDIS_PORT))
+        of_store(draft).is_some()
+            && draft.base_image().and_then(|image| images::store_port(&image)) == Some(REDIS_PORT)
     };
     if !drafts.iter().any(is_sentinel) {
         return;
