@@ -8,7 +8,7 @@ use std::fs;
 
 /// Serves the variables `A` and `B` as files. It refuses to start with `FAILS`.
 fn manifest(app: &str, rest: &str) -> String {
-    let script = "[ -z \"$$FAILS\" ] || exit 3; d=$$(mktemp -d); printf %s \"$$A\" > $$d/A; printf %s \"$$B\" > $$d/B; \
+    let script = "[ -z \"$$FAILS\" ] || exit 3; d=$$(mktemp -d -p .); printf %s \"$$A\" > $$d/A; printf %s \"$$B\" > $$d/B; \
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $PORT";
     program_manifest(app, "cdg", &["/bin/sh", "-c", script]) + rest
 }

@@ -11,7 +11,7 @@ fn a_preview_runs_beside_the_app_and_goes_by_itself() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let atoll = platform.atoll();
-    let script = "d=$$(mktemp -d); echo \"$$DB\" > $$d/index.html; cp $$d/index.html $$d/old; \
+    let script = "d=$$(mktemp -d -p .); echo \"$$DB\" > $$d/index.html; cp $$d/index.html $$d/old; \
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $$PORT";
     let rest = "env = { DB = { secret = \"db\" } }\n\
                 [service.tick]\nrun = [\"true\"]\nschedule = \"* * * * *\"\n\

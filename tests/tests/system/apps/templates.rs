@@ -47,7 +47,7 @@ fn every_command_of_a_service_gets_the_same_values() {
 
 /// Serves its variables as files. Its release command fails unless it gets the same URL.
 fn manifest() -> String {
-    let script = "d=$$(mktemp -d); for v in DATABASE_URL DSN TEXT; do printenv $$v > $$d/$$v; done; \
+    let script = "d=$$(mktemp -d -p .); for v in DATABASE_URL DSN TEXT; do printenv $$v > $$d/$$v; done; \
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $LISTEN";
     let release =
         format!("[ $ATOLL_APP != vault ] || [ \"$$(printenv DATABASE_URL | cksum)\" = '{}' ]", checksum());
