@@ -243,9 +243,12 @@ async fn wait_for_status(
 fn served_by(deploy: &DeployStatus, status: &AppStatus) -> Vec<String> {
     let is_served = |service: &&ServiceView| {
         let undone = deploy.services.get(&service.service).filter(|undone| **undone != service.revision);
-        status.instances.iter().any(|one| {
-            let is_of_deploy =
-                one.placed_ms >= deploy.started_ms && undone.and_then(Option::as_ref) == Some(&one.revision);
+        let has_undone_secret = service.warnings.iter().any(|text| text.contains(ServiceView::SECRET_UNDONE));
+        status.instances.iter().filter(|one| one.placed_ms >= deploy.started_ms).any(|one| {
+            // A restart for a secret keeps the revision.
+            let is_restarted =
+                has_undone_secret && one.service == service.service && Some(one.placed_ms) < deploy.ended_ms;
+            let is_of_deploy = is_restarted || undone.and_then(Option::as_ref) == Some(&one.revision);
             is_of_deploy && one.state == InstanceState::Healthy && !one.draining
         })
     };

@@ -97,6 +97,11 @@ pub struct ServiceView {
     pub warnings: Vec<String>,
 }
 
+impl ServiceView {
+    /// A part of the warning that a service returns to a secret's previous value.
+    pub const SECRET_UNDONE: &'static str = "a deploy with the present one was undone";
+}
+
 /// A service in a region.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct RegionView {

@@ -9,6 +9,7 @@ use crate::state::store::objects::{
     Secret, Service,
 };
 use crate::state::store::{Change, StoreError};
+use atoll_api_types::apps::ServiceView;
 use atoll_model::{AppName, ClusterName, OrgName, RevisionId, SecretName};
 use std::collections::BTreeSet;
 
@@ -184,12 +185,24 @@ pub(crate) fn warnings(store: &Change<'_>, cluster: &ClusterName) -> Vec<String>
     let uses = previous.uses().filter(|(usage, _)| {
         usage.user.cluster == *cluster && is_wanted(store, &usage.user) && is_in_effect(store, usage)
     });
+    let was_undone = |name: &SecretName| {
+        let mut of_app = previous.uses().filter(|(usage, _)| usage.user.cluster.app == cluster.app);
+        of_app.any(|(usage, secret)| {
+            secret.name == *name && usage.staged_ms.is_none() && is_wanted(store, &usage.user)
+        })
+    };
     let warnings = uses.map(|(_, Secret { name, version, .. })| {
-        format!(
-            "it still has a previous value of the secret `{name}` (version {version}); `atoll restart {}` tries the \
-             present one",
-            cluster.app
-        )
+        let app = &cluster.app;
+        // A restart runs no release command, so it may succeed with the value that has failed one.
+        let advice = if was_undone(name) {
+            format!(
+                ", because {}: set the previous value again, or correct the cause before `atoll restart {app}`",
+                ServiceView::SECRET_UNDONE
+            )
+        } else {
+            format!("; `atoll restart {app}` tries the present one")
+        };
+        format!("it still has a previous value of the secret `{name}` (version {version}){advice}")
     });
     BTreeSet::from_iter(warnings).into_iter().collect()
 }

@@ -59,9 +59,45 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
     assert!(!is_warned());
 }
 
+#[test]
+fn an_undone_rotation_ends_when_no_instance_serves_with_the_failed_value() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    keep(&platform, &["DB_URL"], FIRST.as_bytes());
+    keep(&platform, &["tls.key"], KEY);
+    // `web` takes the value, and has replaced its instance when `worker` fails with it.
+    let marker = platform.scratch("markers").join("replaced");
+    let script = format!(
+        "[ $$DB_URL = late ] || exec sleep 999; until [ -e {} ]; do sleep 0.1; done; exit 3",
+        marker.display()
+    );
+    let worker = format!(
+        "[service.worker]\nrun = ['sh', '-c', '{script}']\nport = false\nenv.DB_URL.secret = 'DB_URL'\n\
+         check = [{{ kind = 'exec', run = ['sh', '-c', 'test $$DB_URL != late'], every = '200ms' }}]\n"
+    );
+    platform.deploy(&platform.manifest("vault", &(manifest() + &worker)));
+    let serving = || {
+        let all = platform.instances("vault").into_iter();
+        Vec::from_iter(
+            all.filter(|one| one["service"] == "web" && one["draining"] == false)
+                .map(|one| one["id"].clone()),
+        )
+    };
+    let original = serving().remove(0);
+    let replacement = std::thread::scope(|scope| {
+        scope.spawn(|| drop(set(&platform, &["DB_URL"], b"late").expect_code(3)));
+        wait_until("the old instance drains", Duration::from_secs(50), || !serving().contains(&original));
+        let replacement = serving().remove(0);
+        fs::write(&marker, "").unwrap();
+        replacement
+    });
+    assert!(!serving().contains(&replacement));
+    assert!(platform.atoll().run(&["status", "vault"]).stderr.contains("set the previous value again"));
+}
+
 /// Serves what it was given. It refuses to start with the value `wrong`.
 fn manifest() -> String {
-    let script = "[ \"$$DB_URL\" != wrong ] || exit 3; d=$$(mktemp -d); printf %s \"$$DB_URL\" > $$d/url; \
+    let script = "[ \"$$DB_URL\" != wrong ] || exit 3; d=$$(mktemp -d -p .); printf %s \"$$DB_URL\" > $$d/url; \
                   cat \"$$TLS_KEY\" > $$d/key; exec python3 -m http.server --bind 127.0.0.1 -d $$d $$PORT";
     program_manifest("vault", "cdg", &["/bin/sh", "-c", script])
         + "\n[service.web.env]\nDB_URL = { secret = \"DB_URL\" }\nTLS_KEY = { secret = \"tls.key\", as = \"file\" }\n"
