@@ -24,7 +24,7 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
         super::add::replace(&args.file, &text)
             .map_err(|error| failure::io(format!("cannot write {}", old.file), &error))?;
         let changed = new.services.iter().filter(|(name, spec)| old.services.get(*name) != Some(spec));
-        changes = changed.flat_map(|(name, spec)| consequences(name, spec)).collect();
+        changes = changed.flat_map(|(name, spec)| consequences(name, old.services.get(name), spec)).collect();
         changes.extend(new.builds.keys().map(|name| format!("{name}: its build gets a committed .env")));
         let sites = new.sites.keys().filter(|name| !new.builds.contains_key(*name));
         changes.extend(sites.map(|name| {
@@ -42,7 +42,7 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
     Ok(())
 }
 
-fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
+fn consequences(name: &ServiceName, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Vec<String> {
     let all = [
         (
             spec.protocol.accepts_connections(),
@@ -59,6 +59,10 @@ fn consequences(name: &ServiceName, spec: &ServiceSpec) -> Vec<String> {
         (
             !spec.volumes.is_empty(),
             "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that, which `atoll exec SERVICE -- hostname` prints",
+        ),
+        (
+            spec.protocol.accepts_connections() && old.is_some_and(|old| old.drain_ms != spec.drain_ms),
+            "a deploy waits only 5 s for its open requests, since all clients wait meanwhile: set `drain` if they need longer",
         ),
         (
             spec.is_database() && !spec.scrub_command.is_empty(),

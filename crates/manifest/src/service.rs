@@ -54,6 +54,8 @@ const ARGUMENTS_MAX: usize = 256;
 const LABELS_MAX: usize = 32;
 const HOUR_MS: u64 = 3_600_000;
 const DRAIN_DEFAULT_MS: u64 = 30_000;
+/// The default with `manifest = 2`, if the next instance can't start meanwhile: one open stream then stalls all clients.
+const BLOCKING_DRAIN_DEFAULT_MS: u64 = 5_000;
 
 /// The app's settings that apply to all of its services.
 #[derive(Debug, Clone)]
@@ -232,6 +234,9 @@ pub(super) fn read(
         spec.shared_volumes
             .iter_mut()
             .for_each(|shared| shared.concurrent_writes = overlaps && !shared.read_only);
+    }
+    if defaults.version >= 2 && spec.stops_before_successor() && table.get("drain").is_none() {
+        spec.drain_ms = BLOCKING_DRAIN_DEFAULT_MS;
     }
     for (field, what) in spec.volume_faults() {
         let key = if field == "volumes" { "volume" } else { field };

@@ -489,3 +489,20 @@ fn a_service_fits_into_a_record() {
     let found = errors(&env(60_000));
     assert!(found.len() == 1 && found[0].contains("48 KiB"), "{found:?}");
 }
+
+#[test]
+fn a_drain_that_holds_up_the_successor_is_short_by_default() {
+    for (version, keys, expected_ms) in [
+        (2, "", 30_000),
+        (2, "volume = [{ name = 'data' }]", 5_000),
+        (2, "release.strategy = 'immediate'", 5_000),
+        (2, "volume = [{ name = 'data' }]\ndrain = '30s'", 30_000),
+        (1, "volume = [{ name = 'data' }]", 30_000),
+    ] {
+        let text = format!(
+            "manifest = {version}\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nrun = ['web']\n{keys}"
+        );
+        let drains = Vec::from_iter(read(&text).unwrap().services.values().map(|spec| spec.drain_ms));
+        assert_eq!(drains, [expected_ms], "{text}");
+    }
+}

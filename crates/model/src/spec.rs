@@ -400,12 +400,17 @@ impl ServiceSpec {
         self.regions.values().map(|scale| u64::from(scale.max)).sum::<u64>() == 1
     }
 
+    /// Whether a deploy starts an instance's program only when that of its predecessor has ended.
+    #[must_use]
+    pub fn stops_before_successor(&self) -> bool {
+        self.schedule.is_none() && (!self.volumes.is_empty() || self.release.strategy == Strategy::Immediate)
+    }
+
     /// Whether its instance has the service's address as its own. That needs an instance which never overlaps with its
     /// successor, or peers of the new one would reach the old.
     #[must_use]
     pub fn has_service_address(&self) -> bool {
-        let stops_first = !self.volumes.is_empty() || self.release.strategy == Strategy::Immediate;
-        self.network_identity && self.is_single() && stops_first && self.schedule.is_none()
+        self.network_identity && self.is_single() && self.stops_before_successor()
     }
 
     /// Whether instances of one specification can serve for the other. Differences may only concern others, such as

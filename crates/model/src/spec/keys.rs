@@ -221,7 +221,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     }
     "drain" {
         example: r#"drain = "10s""#,
-        default: r#"`"30s"`"#,
+        default: "30 s; with `manifest = 2`, 5 s if it has a volume or the strategy `immediate`",
         text: "How long an old instance has to finish its requests; at most an hour",
         restarts: fields!(drain_ms),
     }
