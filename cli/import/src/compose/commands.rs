@@ -129,6 +129,16 @@ fn script_at(words: &[String]) -> Option<usize> {
     others.all(|(_, word)| !word.contains(is_marker)).then_some(at)
 }
 
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Whether quotes alone decide if a variable is expanded in a script. That is not so in a here-document, for example.
+fn has_simple_quoting(script: &str) -> bool {
+    !["<<", "#", "$(", "`", "$'", "${"].iter().any(|syntax| script.contains(syntax))
+        && !script.split(is_marker).any(|before| before.ends_with(['\\', '$']))
+}
+
 /// Passes secrets to commands through a service's variables.
 struct Shell<'s> {
     env: &'s mut Vec<Variable>,
@@ -141,14 +151,23 @@ struct Shell<'s> {
 impl Shell<'_> {
     fn protect(&mut self, words: &[String]) -> Vec<String> {
         if script_at(words).is_some() || !words.iter().any(|word| word.contains(is_marker)) {
-            return words.iter().map(|word| literal(&self.script(word))).collect();
+            let word = |(at, word): (usize, &String)| {
+                if !word.contains(is_marker) || has_simple_quoting(word) {
+                    return literal(&self.script(word));
+                }
+                // A second shell gets the script with the values in its text, as under Compose. Unlike `eval`, it
+                // still becomes the script's last command, which so gets the stop signal.
+                let shell = words[at - 2..=at].iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
+                literal(&self.script(&format!(r#"exec {shell} "$0" "$@""#)))
+            };
+            return words.iter().enumerate().map(word).collect();
         }
         self.is_added = true;
         let is_plain =
             |char: char| char.is_ascii_alphanumeric() || is_marker(char) || "-_./:=,@%+".contains(char);
         let quote = |word: &String| match !word.is_empty() && word.chars().all(is_plain) {
             true => word.clone(),
-            false => format!("'{}'", word.replace('\'', r"'\''")),
+            false => quoted(word),
         };
         let line = format!("exec {}", words.iter().map(quote).collect::<Vec<_>>().join(" "));
         vec!["sh".to_owned(), "-c".to_owned(), literal(&self.script(&line))]

@@ -37,7 +37,7 @@ pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
             *text = table.literal(&variable.name, &plain).to_string();
         }
     }
-    for draft in drafts {
+    for draft in drafts.iter_mut() {
         for variable in &mut draft.service.env {
             let Setting::Text(text) = &mut variable.value else { continue };
             *text = hide_passwords(text, &format!("{}-password", variable.name), table);
@@ -46,12 +46,43 @@ pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
             }
         }
         let name = format!("{}-password", draft.service.name);
-        let checks = draft.service.checks.iter_mut();
-        let checks = checks
-            .filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
-        for words in draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks) {
-            hide_in_words(words, &name, table);
+        commands(draft).for_each(|words| hide_in_words(words, &name, table));
+    }
+    for draft in drafts {
+        for variable in &mut draft.service.env {
+            let Setting::Text(text) = &mut variable.value else { continue };
+            hide_copies(text, table);
         }
+        commands(draft).flatten().for_each(|word| hide_copies(word, table));
+    }
+}
+
+/// A service's entrypoint, command and checks.
+fn commands(draft: &mut Draft) -> impl Iterator<Item = &mut Vec<String>> {
+    let checks = draft.service.checks.iter_mut();
+    let checks =
+        checks.filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
+    draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks)
+}
+
+/// Hides the values that are known to be secret from another place. A password such as `postgres` is also the name of
+/// other things, so only those count that could not be.
+fn hide_copies(text: &mut String, table: &SecretTable) {
+    let is_distinctive = |value: &&str| {
+        let has = |class: fn(&u8) -> bool| value.as_bytes().iter().any(class);
+        value.len() >= 8
+            && has(u8::is_ascii_alphabetic)
+            && (has(u8::is_ascii_digit) || has(u8::is_ascii_uppercase))
+    };
+    // A password may contain the delimiters of the second round.
+    for delimiters in ["\"'", "\"';&=,:@()"] {
+        let is_delimiter = |char: char| char.is_whitespace() || delimiters.contains(char);
+        let hide = |piece: &str| {
+            let value = piece.strip_suffix(is_delimiter).unwrap_or(piece);
+            let marker = Some(value).filter(is_distinctive).and_then(|value| table.marker_of(value));
+            marker.map_or_else(|| piece.to_owned(), |marker| piece.replacen(value, &marker.to_string(), 1))
+        };
+        *text = text.split_inclusive(is_delimiter).map(hide).collect();
     }
 }
 

@@ -39,6 +39,45 @@ fn a_secret_in_a_command_reaches_the_program_unchanged() {
 }
 
 #[test]
+fn a_script_prints_what_it_would_with_the_secret_in_its_text() {
+    let password = "Mark3r-pw_9x";
+    let output = |words: &[String], names: Vec<&String>| {
+        let env = names.into_iter().map(|name| (name, password));
+        std::process::Command::new(&words[0]).args(&words[1..]).envs(env).output().unwrap().stdout
+    };
+    for script in [
+        "cat <<'END'\nadmin:PW\nEND",
+        "cat <<END\npassword=PW 'PW'\nEND",
+        "# the admin's login\necho \"a:PW\" PW",
+        "echo \"$(echo 'PW')\" `echo 'PW'`",
+        "echo \"${UNSET:-'PW'}\" \\PW $0 $1",
+    ] {
+        let in_file = script.replace('$', "$$").replace("PW", "${PASSWORD}");
+        let text = format!("services: {{ a: {{ image: a, command: [sh, -c, {in_file:?}, zero, one] }} }}");
+        let (manifest, import) = deployed(&text, &[("$PASSWORD", password)]);
+        let words = Vec::from_iter(args(&manifest, "a").iter().map(|word| word.replace("$$", "$")));
+        let original = ["sh", "-c", &script.replace("PW", password), "zero", "one"].map(str::to_owned);
+        let names = service(&manifest, "a").secrets.keys().collect();
+        assert_eq!(output(&words, names), output(&original, Vec::new()), "{words:?}");
+        assert!(!import.manifest.contains(password));
+    }
+}
+
+#[test]
+fn every_copy_of_a_distinctive_password_is_hidden() {
+    let text = r#"services:
+  master: { image: redis, command: --requirepass Marker20xx }
+  db: { image: postgres, environment: { POSTGRES_PASSWORD: postgres, POSTGRES_USER: postgres } }
+  sentinel:
+    image: redis
+    command: [sh, -c, 'echo "sentinel auth-pass m Marker20xx" >/s.conf; exec redis-sentinel /s.conf']
+    environment: { CFG: '{"auth":"Marker20xx"}' }"#;
+    let (manifest, import) = deployed(text, &[]);
+    assert!(!import.manifest.contains("Marker20xx") && to_do(&import).is_empty(), "{}", import.manifest);
+    assert_eq!(service(&manifest, "db").env["POSTGRES_USER"], "postgres");
+}
+
+#[test]
 fn passwords_in_the_forms_of_common_clients_are_secrets() {
     for setting in [
         "environment: { DSN: 'user:hidden@tcp(db:3306)/x' }",
