@@ -34,7 +34,6 @@ pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
             drafts[at].service.is_opaque = drafts[at].service.protocol == Protocol::Http;
         }
     }
-    ports::settle_sentinel(drafts, notes);
     for draft in drafts.iter() {
         if drafts.iter().any(|other| other.networks.is_disjoint(&draft.networks)) {
             let what = "all services of the app can reach each other, whatever their networks: `[[allow]]` narrows that";

@@ -16,8 +16,16 @@ fn named_in_command(draft: &Draft) -> Option<String> {
     words.windows(2).rfind(is_folder).map(|pair| join("/", pair[1]))
 }
 
-/// Gives a database a volume for its data if it has none there.
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
+    add_volume(draft, notes);
+    // Sentinel knows a server by its address, which only a service that stops first has for both its name and its calls.
+    if ports::is_redis(draft) && draft.service.volumes.is_empty() {
+        draft.service.strategy = Some("immediate");
+    }
+}
+
+/// Gives a database a volume for its data if it has none there.
+fn add_volume(draft: &mut Draft, notes: &mut Notes) {
     let image = draft.base_image().filter(|_| ports::of_store(draft).is_some());
     let Some(folder) = image.as_deref().and_then(images::data_folder) else { return };
     let service = &draft.service;
@@ -39,7 +47,8 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     }
     let (line, key) = (service.line, draft.key_of("volumes"));
     let is_unknown = !folder.is_certain && own.is_none();
-    if folder.is_cache || is_unknown || service.volumes.iter().any(|volume| volume.owner.is_some()) {
+    let is_uploaded = service.settings.mounts.iter().any(|mount| mount.path == path);
+    if is_uploaded || is_unknown || service.volumes.iter().any(|volume| volume.owner.is_some()) {
         let what = "unlike under Compose, its data is lost at each restart: give it a volume at its image's `VOLUME`";
         return notes.lost(line, &key, what);
     }

@@ -73,14 +73,13 @@ pub(super) struct DataFolder {
     pub(super) path: &'static str,
     /// False if it depends on a version that the reference does not show.
     pub(super) is_certain: bool,
-    pub(super) is_cache: bool,
 }
 
 pub(super) fn data_folder(image: &str) -> Option<DataFolder> {
     let tag = image.split('@').next()?.rsplit('/').next()?.split_once(':').map_or("", |(_, tag)| tag);
     let version = tag.rsplit_once("pg").map_or(tag, |(_, version)| version);
     let major: Option<u32> = version.split(|char: char| !char.is_ascii_digit()).next()?.parse().ok();
-    let folder = |path| DataFolder { path, is_certain: true, is_cache: false };
+    let folder = |path| DataFolder { path, is_certain: true };
     Some(match name(image) {
         _ if image.contains("bitnami") => return None,
         "postgres" | "postgis" | "pgvector" | "timescaledb" => match major {
@@ -93,7 +92,7 @@ pub(super) fn data_folder(image: &str) -> Option<DataFolder> {
         "mysql" | "mariadb" => folder("/var/lib/mysql"),
         "mongo" => folder("/data/db"),
         "rabbitmq" => folder("/var/lib/rabbitmq"),
-        "redis" | "valkey" => DataFolder { is_cache: true, ..folder("/data") },
+        "redis" | "valkey" => folder("/data"),
         _ => return None,
     })
 }

@@ -1,6 +1,6 @@
 //! `ports` and `expose`, and which of a service's ports becomes its main one.
 
-use super::{Draft, images};
+use super::{Draft, commands, images};
 use crate::app::{FurtherPort, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
@@ -122,7 +122,8 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
         return None;
     }
     let usual = images::store_port(&draft.base_image()?)?;
-    let line = draft.words().map(String::as_str).collect::<Vec<_>>().join(" ");
+    let built = commands::of_dockerfile(draft, "CMD").filter(|_| draft.words().next().is_none());
+    let line = draft.words().chain(built.iter().flatten()).map(String::as_str).collect::<Vec<_>>().join(" ");
     let words: Vec<&str> = line.split([' ', '=', '\n', ';']).collect();
     let of_option = |pair: &[&str]| match pair {
         ["--port" | "-p" | "port", number] => number.parse().ok().filter(|number| *number > 0),
@@ -130,7 +131,10 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
     };
     let of_variable =
         || number_in(draft, &["PGPORT", "MYSQL_TCP_PORT"]).filter(|_| [5432, 3306].contains(&usual));
-    let default = if is_sentinel(draft) { SENTINEL_PORT } else { usual };
+    let is_sentinel = usual == REDIS_PORT
+        && (words.iter().any(|word| word.ends_with("-sentinel"))
+            || draft.ports.iter().map(|port| port.number).eq([SENTINEL_PORT]));
+    let default = if is_sentinel { SENTINEL_PORT } else { usual };
     let guess = words.windows(2).find_map(of_option).or_else(of_variable).unwrap_or(default);
     // Redis has no port for anything else, so one that the file lists is that of its configuration file.
     let listed =
@@ -139,27 +143,10 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
     listed().next().filter(|_| is_configured && listed().all(|port| port != guess)).or(Some(guess))
 }
 
-fn is_sentinel(draft: &Draft) -> bool {
-    draft
-        .words()
-        .any(|word| word.contains("--sentinel") || word.contains("-sentinel ") || word.ends_with("-sentinel"))
-}
-
-/// Gives each Redis server of an app with Sentinel a single address. Sentinel would take the address of a server's name
-/// and that of its calls for two servers, and a failover could leave no master.
-pub(super) fn settle_sentinel(drafts: &mut [Draft], notes: &mut Notes) {
-    let is_redis = |draft: &Draft| {
-        of_store(draft).is_some()
-            && draft.base_image().and_then(|image| images::store_port(&image)) == Some(REDIS_PORT)
-    };
-    if !drafts.iter().any(is_sentinel) {
-        return;
-    }
-    for draft in drafts.iter_mut().filter(|draft| is_redis(draft)) {
-        draft.service.strategy = Some("immediate");
-        let what = "a deploy stops it before it starts it again, so that it keeps its address for Sentinel";
-        notes.assumed(draft.service.line, &draft.key, what);
-    }
+/// Whether it is a server of Redis, or its Sentinel.
+pub(super) fn is_redis(draft: &Draft) -> bool {
+    of_store(draft).is_some()
+        && draft.base_image().and_then(|image| images::store_port(&image)) == Some(REDIS_PORT)
 }
 
 /// Whether the command of a database's image starts a client, or only waits.

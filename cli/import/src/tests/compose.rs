@@ -301,15 +301,20 @@ fn redis_listens_where_its_configuration_says() {
         ("command: redis-server /etc/r.conf, ports: ['7001:7001']", 7001),
         ("command: redis-server /etc/r.conf, expose: [16379, 6379]", 6379),
         ("expose: [6380]", 6379),
+        ("entrypoint: /start.sh, ports: ['26379:26379']", 26379),
+        ("tmpfs: /data", 6379),
     ] {
         let (manifest, _) = deployed(&format!("services: {{ r: {{ image: redis, {settings} }} }}"), &[]);
         assert_eq!(port(&manifest, "r").0, Some(expected), "{settings}");
-        assert_eq!(
-            service(&manifest, "r").has_service_address(),
-            settings.contains("sentinel"),
-            "{settings}"
-        );
+        assert!(service(&manifest, "r").has_service_address(), "{settings}");
     }
+}
+
+#[test]
+fn a_built_sentinel_is_known_by_its_dockerfile() {
+    let dockerfile = "FROM redis:8\nCMD [\"sh\", \"-c\", \"exec redis-server /s.conf --sentinel\"]";
+    let (manifest, _) = deployed("services: { s: { build: . } }", &[("Dockerfile", dockerfile)]);
+    assert_eq!(port(&manifest, "s").0, Some(26379));
 }
 
 #[test]

@@ -179,6 +179,7 @@ fn redis_sentinel() {
         platform.atoll().run(&["exec", "notes/sentinel", "--", "sh", "-c", &script]).expect_code(0).stdout
     };
     let patience = Duration::from_secs(120);
+    let resolved = ask("-p 26379 sentinel get-master-addr-by-name notes").lines().next().unwrap().to_owned();
     for (master, replica) in [("two", "one"), ("one", "two")] {
         wait_until("a failover starts", patience, || ask("-p 26379 sentinel failover notes") == "OK\n");
         wait_until("the roles have changed", patience, || {
@@ -186,6 +187,8 @@ fn redis_sentinel() {
                 && ask(&format!("-h {replica} info replication")).contains("master_link_status:up")
         });
         assert_eq!(ask(&format!("-h {master} set last {master}")), "OK\n");
+        let replicas = ask(&format!("-h {master} info replication"));
+        assert_eq!(replicas.contains(&format!("ip={resolved},")), replica == "one", "{resolved}: {replicas}");
     }
     assert!(ask("-p 26379 info sentinel").contains("slaves=1,"));
 }

@@ -34,16 +34,13 @@ fn a_database_keeps_the_volume_of_its_image() {
         ("image: 'postgres:17', command: psql", ""),
         ("image: mariadb, tmpfs: /var/lib/mysql", ""),
         ("image: 'postgres:17', environment: { PGDATA: /pg/ }", "/pg"),
-        ("image: redis", ""),
+        ("image: redis", "/data"),
         ("image: 'postgres@sha256:00'", ""),
     ] {
         let (manifest, import) = deployed(&format!("services: {{ db: {{ {settings} }} }}"), &[]);
         let paths = service(&manifest, "db").volumes.iter().map(atoll_model::Volume::path_in_container);
         assert_eq!(Vec::from_iter(paths).join(" "), expected, "{settings}");
-        assert_eq!(
-            has_note(&import, 1, "lost at each restart"),
-            settings == "image: redis" || settings.contains('@')
-        );
+        assert_eq!(has_note(&import, 1, "lost at each restart"), settings.contains('@'));
     }
 }
 
