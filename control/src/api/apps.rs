@@ -63,6 +63,7 @@ pub(super) struct DeployOptions {
     leave_data: bool,
     run_release_commands: String,
     apply_secrets: bool,
+    intermediate: bool,
     service: Option<ServiceName>,
     preview_ttl_ms: Option<u64>,
     from_backup: Option<AppName>,
@@ -77,7 +78,13 @@ impl DeployOptions {
         let is_deployed = |name: &&ServiceName| self.service.as_ref().is_none_or(|only| only == *name);
         let secret_restarts =
             app.services.keys().filter(is_deployed).filter(|_| self.apply_secrets).cloned().collect();
-        AcceptOptions { confirmed_removals: self.confirm, seeding, forced_commands, secret_restarts }
+        AcceptOptions {
+            confirmed_removals: self.confirm,
+            seeding,
+            forced_commands,
+            secret_restarts,
+            is_intermediate: self.intermediate,
+        }
     }
 
     /// Selects what to deploy: the whole app, or only the named service.
@@ -192,6 +199,7 @@ async fn pinned(
         ("run_release_commands" = Option<String>, Query, description =
             "services whose release commands run also if they are unchanged, separated by commas"),
         ("apply_secrets" = Option<bool>, Query, description = "also restart the services that run with a previous value of a secret"),
+        ("intermediate" = Option<bool>, Query, description = "this deploy prepares the next one, and no rollback returns to its result"),
         ("service" = Option<String>, Query, description = "deploy this one; the others, and the domains, stay as they are"),
         ("preview_ttl_ms" = Option<u64>, Query, minimum = 1000, maximum = 7_776_000_000_u64, description =
             "deploy a preview, which is removed so long after its last deploy; not with `service`"),

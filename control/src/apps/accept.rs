@@ -40,6 +40,8 @@ pub(crate) struct AcceptOptions {
     pub forced_commands: BTreeSet<ServiceName>,
     /// The services that get new instances if they run with a previous value of a secret.
     pub secret_restarts: BTreeSet<ServiceName>,
+    /// Whether it only prepares the next deploy.
+    pub is_intermediate: bool,
 }
 
 /// Accepts a deploy. The reconciler places its instances later.
@@ -50,8 +52,10 @@ pub(crate) fn accept(
     app: &CompiledApp,
     options: AcceptOptions,
 ) -> Result<StartedDeploy, DeployRejection> {
-    let (org, AcceptOptions { confirmed_removals, seeding, forced_commands, secret_restarts }) =
-        (&caller.org, options);
+    let (
+        org,
+        AcceptOptions { confirmed_removals, seeding, forced_commands, secret_restarts, is_intermediate },
+    ) = (&caller.org, options);
     check(change, context, org, app, confirmed_removals)?;
     generated_secrets::generate(change, context, caller, app)?;
     history::migrate(change, org, &app.app)?;
@@ -114,6 +118,7 @@ pub(crate) fn accept(
     let is_changed = changes.values().any(|service| service.from != service.to);
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
     let before = before.map(|before| return_to(change, before, proven)).transpose()?;
+    let before = before.filter(|_| !history::is_intermediate(change, org, &app.app));
     let (hosts, hosts_after_release) = staged_hosts(change, org, app)?;
     warnings.extend(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
     let with_command = commands.keys().cloned().collect();
@@ -137,6 +142,7 @@ pub(crate) fn accept(
         restart_before,
         commands,
         seeding,
+        is_intermediate,
         ..DeployWork::default()
     };
     // An entry holds the command back, here until the data is there.

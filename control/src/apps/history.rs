@@ -7,8 +7,10 @@ pub(super) use migration::migrate;
 
 use super::filters::edge_rules;
 use super::object_id;
-use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Checkpoint, Release, Revision, Rollback, Service};
+use crate::state::store::keys::{AppKey, DeployKey};
+use crate::state::store::objects::{
+    App, Checkpoint, Deploy, DeployState, Release, Revision, Rollback, Service,
+};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ObjectId, OrgName, RevisionId, ServiceName};
 use std::collections::BTreeSet;
@@ -39,6 +41,14 @@ pub(super) fn current(change: &Change<'_>, org: &OrgName, app: &AppName, now_ms:
         checkpoint.kept.extend(service.kept);
     }
     Some(checkpoint).filter(|checkpoint| !checkpoint.services.is_empty())
+}
+
+/// Whether the app is as an intermediate deploy has left it. Nobody has asked for that state, which may lack most services.
+pub(super) fn is_intermediate(change: &Change<'_>, org: &OrgName, app: &AppName) -> bool {
+    let Some(stored) = change.get::<App>(AppKey(org, app)) else { return false };
+    let ids = stored.past.iter().chain([&stored.deploy]).rev();
+    let mut deploys = ids.filter_map(|id| change.get::<Deploy>(DeployKey(org, id)));
+    deploys.find(|deploy| deploy.state == DeployState::Done).is_some_and(|deploy| deploy.is_intermediate)
 }
 
 /// The app's checkpoints, oldest first.

@@ -131,6 +131,8 @@ pub(super) struct DeployWork {
     pub(super) services: BTreeMap<ServiceName, ServiceChange>,
     /// Whether the app is removed.
     pub(super) delete: bool,
+    /// Whether it only prepares the next deploy.
+    pub(super) is_intermediate: bool,
     /// The previous scale of each service whose scale changes.
     pub(super) scale_before: BTreeMap<ServiceName, BTreeMap<RegionName, u32>>,
     /// The new hosts; `None` keeps the current ones.
@@ -167,6 +169,7 @@ pub(super) fn start(
     let DeployWork {
         services,
         delete,
+        is_intermediate,
         scale_before,
         hosts,
         hosts_after_release,
@@ -217,6 +220,7 @@ pub(super) fn start(
         app: app.clone(),
         state: DeployState::Running,
         delete,
+        is_intermediate,
         services,
         started_ms: context.now_ms,
         state_ms: context.now_ms,

@@ -292,7 +292,8 @@ impl Preparation {
         for service in &self.start_first {
             out::note(&format!("{name}/{service}  starts first, because others need it"));
             // The whole app has passed the check. On its own, this part would seem to leave the others' data behind.
-            let answer = watch::send(api, app, &format!("?{}&leave_data=true", of_service(service))).await;
+            let query = format!("?{}&leave_data=true&intermediate=true", of_service(service));
+            let answer = watch::send(api, app, &query).await;
             let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
             watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?)?, name).await?;
             self.started.push(service.to_string());

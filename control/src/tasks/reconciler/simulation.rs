@@ -231,6 +231,7 @@ impl Simulation {
             starts_first: BTreeSet::new(),
             repairs: BTreeSet::new(),
             history_before: None,
+            is_intermediate: false,
             promotes: None,
             rollback: None,
         }

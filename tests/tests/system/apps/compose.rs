@@ -96,6 +96,8 @@ fn a_compose_file_is_deployed_as_it_is() {
     assert_eq!(served("/motd"), "mounted");
     let stored = platform.atoll().run(&["revisions", "stack", "-o", "json"]).expect_code(0).stdout;
     assert!(!stored.contains("first-value"), "{stored}");
+    let refused = platform.atoll().run(&["rollback", "stack"]);
+    assert!(refused.stderr.contains("no earlier deploy"), "the database alone is none: {refused:?}");
 
     // Only the secret differs, so the deploy must carry out its restart. As under Compose, the one-offs run again.
     write(".env", "DB_PASSWORD=second-value");

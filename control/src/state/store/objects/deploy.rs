@@ -90,6 +90,9 @@ pub(crate) struct Deploy {
     pub state: DeployState,
     /// Whether the app is being removed.
     pub delete: bool,
+    /// Whether it only prepares the next deploy, so that its result is no state to roll back to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_intermediate: bool,
     /// The services that it changes.
     pub services: BTreeMap<ServiceName, ServiceChange>,
     /// When it was accepted, ms since 1970.
