@@ -27,7 +27,7 @@ pub(super) fn adopt(file: &Path, failure: &Failure) -> Outcome<bool> {
     };
     replace(file, &edited).map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
     out::note(&format!(
-        "`{service}` listens only on port {port}: {} now has `port = {port}`; deploying again",
+        "`{service}` listens only on port {port}: {} now has `port = {port}`, so its visitors and callers will get that; deploying again",
         manifest.file
     ));
     Ok(true)
@@ -39,10 +39,16 @@ fn service_of(failure: &Failure) -> Option<&str> {
     place.strip_prefix("service ")?.split(',').next()
 }
 
-/// Reads the message with which a host lists a program's listeners.
+/// Reads the message with which a host lists a program's listeners. One on loopback may be meant for nobody else.
 fn only_port(message: &str) -> Option<u16> {
     let (addresses, _) = message.split_once("it listens on ")?.1.split_once(", not on ")?;
-    let ports = addresses.split(", ").map(|address| Some(address.parse::<SocketAddr>().ok()?.port()));
+    let ports = addresses.split(", ").map(|address| {
+        address
+            .parse::<SocketAddr>()
+            .ok()
+            .filter(|address| !address.ip().is_loopback())
+            .map(|address| address.port())
+    });
     let mut ports = ports.collect::<Option<BTreeSet<u16>>>()?;
     ports.pop_first().filter(|port| ports.is_empty() && !DEBUG_PORTS.contains(port))
 }
@@ -52,13 +58,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_single_port_is_adopted_and_never_a_debugger_s() {
+    fn only_a_single_port_is_adopted_and_never_a_private_one() {
         for (addresses, expected) in [
             ("0.0.0.0:3000", Some(3000)),
-            ("127.0.0.1:3000, [::1]:3000", Some(3000)),
+            ("0.0.0.0:3000, [::]:3000", Some(3000)),
+            ("127.0.0.1:9901", None),
             ("0.0.0.0:3000, 0.0.0.0:9100", None),
             ("0.0.0.0:3000 and others", None),
-            ("127.0.0.1:9229", None),
+            ("0.0.0.0:9229", None),
         ] {
             let message = format!("it listens on {addresses}, not on 127.0.0.1:20001: pass it $PORT");
             assert_eq!(only_port(&message), expected, "{addresses}");

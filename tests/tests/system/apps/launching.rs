@@ -75,7 +75,11 @@ fn the_only_open_port_is_used() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.scratch("fixed");
-    fs::write(folder.join("serve.py"), SERVER.replace("int(sys.argv[1])", "1500 * 2")).unwrap();
+    fs::write(
+        folder.join("serve.py"),
+        SERVER.replace("int(sys.argv[1])", "1500 * 2").replace("127.0.0.1", "0.0.0.0"),
+    )
+    .unwrap();
     fs::write(folder.join("Procfile"), "web: python3 serve.py").unwrap();
     fs::write(folder.join("page"), "launched").unwrap();
     let _launched = platform.atoll().run_in(&folder, &["launch", "--yes"]).expect_code(0);
