@@ -174,6 +174,7 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
                  `atoll status {app}` shows why it does not"
             )));
         }
+        wait_for_status(api, &path, |status| status.is_none_or(|status| has_previous_secrets(&status))).await;
         // It may have been cancelled in the midst of a handover, or the service was down before.
         return Err(match api.get_as(&path).await.is_ok_and(|status| has_service_down(&status)) {
             true => {
@@ -243,16 +244,26 @@ async fn wait_for_status(
 fn served_by(deploy: &DeployStatus, status: &AppStatus) -> Vec<String> {
     let is_served = |service: &&ServiceView| {
         let undone = deploy.services.get(&service.service).filter(|undone| **undone != service.revision);
-        let has_undone_secret = service.warnings.iter().any(|text| text.contains(ServiceView::SECRET_UNDONE));
         status.instances.iter().filter(|one| one.placed_ms >= deploy.started_ms).any(|one| {
             // A restart for a secret keeps the revision.
-            let is_restarted =
-                has_undone_secret && one.service == service.service && Some(one.placed_ms) < deploy.ended_ms;
+            let is_restarted = has_undone_secret(service)
+                && one.service == service.service
+                && Some(one.placed_ms) < deploy.ended_ms;
             let is_of_deploy = is_restarted || undone.and_then(Option::as_ref) == Some(&one.revision);
             is_of_deploy && one.state == InstanceState::Healthy && !one.draining
         })
     };
     status.services.iter().filter(is_served).map(|service| out::cell(&service.service)).collect()
+}
+
+fn has_undone_secret(service: &ServiceView) -> bool {
+    service.warnings.iter().any(|text| text.contains(ServiceView::SECRET_UNDONE))
+}
+
+/// Whether the services that return to a secret's previous value run again.
+fn has_previous_secrets(status: &AppStatus) -> bool {
+    let mut returning = status.services.iter().filter(|service| has_undone_secret(service));
+    returning.all(|service| is_back(status, &service.service))
 }
 
 /// Whether a service has no healthy instance in a region where it should run.
