@@ -79,7 +79,12 @@ impl Draft {
 
     /// The image that it runs, or from which it is built.
     fn base_image(&self) -> Option<String> {
-        self.dockerfile.as_deref().and_then(crate::dockerfile::base_image).or_else(|| self.image.clone())
+        let args = match &self.service.container {
+            Some(crate::app::Container::Build(build)) => Some(&build.args),
+            _ => None,
+        };
+        let built = self.dockerfile.as_deref().and_then(|text| crate::dockerfile::base_image(text, args));
+        built.or_else(|| self.image.clone())
     }
 
     /// Whether Compose restarts it after it has exited with status 0.

@@ -1,7 +1,12 @@
 //! Finds in a Dockerfile what starts its commands.
 
 use crate::command::{Command, of_line, of_words};
+use std::collections::BTreeMap;
 use std::collections::HashMap;
+
+/// Limits on what is filled into a base image's reference.
+const ARGS_MAX: usize = 64;
+const REFERENCE_BYTES_MAX: usize = 512;
 
 /// A command after its entrypoint, unless that only prepares the container.
 pub(crate) fn started_by(entrypoint: &Command, command: &Command) -> Command {
@@ -48,16 +53,40 @@ pub(crate) fn instruction(text: &str, target: Option<&str>, wanted: &str) -> Opt
     command
 }
 
-/// The image that the last stage begins with.
-pub(crate) fn base_image(text: &str) -> Option<String> {
-    instructions(text).iter().rev().find_map(|line| {
-        let mut words = line.split_whitespace().filter(|word| !word.starts_with("--"));
-        words
-            .next()
-            .filter(|first| first.eq_ignore_ascii_case("FROM"))
-            .and_then(|_| words.next())
-            .map(str::to_owned)
-    })
+/// The image that the last stage begins with, through earlier stages and with the build's arguments.
+pub(crate) fn base_image(text: &str, args: Option<&BTreeMap<String, String>>) -> Option<String> {
+    let (mut values, mut stages, mut image) = (BTreeMap::new(), BTreeMap::<String, String>::new(), None);
+    for line in instructions(text) {
+        let words = Vec::from_iter(line.split_whitespace().filter(|word| !word.starts_with("--")));
+        match words[..] {
+            // Only arguments before the first stage apply to `FROM`.
+            [first, setting]
+                if first.eq_ignore_ascii_case("ARG") && image.is_none() && values.len() < ARGS_MAX =>
+            {
+                let (name, default) =
+                    setting.split_once('=').map_or((setting, None), |(name, value)| (name, Some(value)));
+                let value = args.and_then(|args| args.get(name)).map(String::as_str).or(default);
+                values
+                    .extend(value.map(|value| (name.to_owned(), value.trim_matches(['"', '\'']).to_owned())));
+            }
+            [first, base, ref rest @ ..] if first.eq_ignore_ascii_case("FROM") => {
+                // In reverse, so that `$AB` is replaced before `$A`.
+                let base = values.iter().rev().fold(base.to_owned(), |base, (name, value)| {
+                    let filled = base.replacen(&format!("${{{name}}}"), value, 1).replacen(
+                        &format!("${name}"),
+                        value,
+                        1,
+                    );
+                    if filled.len() > REFERENCE_BYTES_MAX { base } else { filled }
+                });
+                let base = stages.get(&base.to_lowercase()).cloned().unwrap_or(base);
+                stages.extend(rest.get(1).map(|stage| (stage.to_lowercase(), base.clone())));
+                image = Some(base);
+            }
+            _ => {}
+        }
+    }
+    image
 }
 
 /// The instructions, with continued lines joined.

@@ -179,7 +179,8 @@ impl Shell<'_> {
         for char in text.chars() {
             match (char, quote) {
                 _ if is_marker(char) => {
-                    let name = self.variable(char);
+                    // With `?`, a command fails if it has cleared the variable. It would run without a password.
+                    let name = self.variable(char) + "?";
                     script += &match quote {
                         None => format!("\"${{{name}}}\""),
                         Some('"') => format!("${{{name}}}"),
@@ -198,10 +199,12 @@ impl Shell<'_> {
         script
     }
 
-    /// The variable that holds a secret. Adds one if the service has none.
+    /// The variable that holds a secret. Adds one if the service has none: a script may change its own variables.
     fn variable(&mut self, marker: char) -> String {
         let value = Setting::Text(marker.to_string());
-        if let Some(known) = self.env.iter().find(|known| known.value == value && is_variable(&known.name)) {
+        if let Some(known) = self.env.iter().find(|known| {
+            known.value == value && known.name.starts_with("SECRET_") && is_variable(&known.name)
+        }) {
             return known.name.clone();
         }
         let secret = self.secrets.get(marker).map_or("", |secret| &secret.name);

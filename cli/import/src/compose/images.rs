@@ -85,7 +85,7 @@ pub(super) fn data_folder(image: &str) -> Option<DataFolder> {
         "postgres" | "postgis" | "pgvector" | "timescaledb" => match major {
             Some(..18) => folder("/var/lib/postgresql/data"),
             _ => DataFolder {
-                is_certain: major.is_some() || !image.contains('@'),
+                is_certain: major.is_some() || !image.contains(['@', '$']),
                 ..folder("/var/lib/postgresql")
             },
         },

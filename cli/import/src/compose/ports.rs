@@ -4,6 +4,7 @@ use super::{Draft, commands, images};
 use crate::app::{FurtherPort, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
+use std::net::IpAddr;
 
 /// Commands for which services use a database's image without its server.
 pub(super) const TOOLS: &[&str] = &[
@@ -61,7 +62,7 @@ pub(super) struct Port {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
     Everybody,
-    OwnMachine,
+    PrivateNetwork,
     Services,
 }
 
@@ -109,10 +110,27 @@ fn parse(text: &str, line: usize) -> Option<impl Iterator<Item = Port> + use<>> 
     let (before, numbers) = address.rsplit_once(':').unwrap_or(("", address));
     let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
     let (first, last) = (first.trim().parse::<u16>().ok()?, last.trim().parse::<u16>().ok()?);
-    let is_local = ["127.", "localhost", "[::1]", "::1:"].iter().any(|local| before.starts_with(local));
-    let (is_udp, reach) = (protocol == "udp", if is_local { Reach::OwnMachine } else { Reach::Everybody });
+    let is_local = is_private(before);
+    let (is_udp, reach) =
+        (protocol == "udp", if is_local { Reach::PrivateNetwork } else { Reach::Everybody });
     let port = move |number| Port { line, number, is_udp, reach };
     (0 < first && first <= last).then(|| (first..=last).take(RANGE_MAX).map(port))
+}
+
+/// Whether `ADDRESS:PUBLISHED` is out of the internet's reach: on loopback, in a private network, or in a VPN such as
+/// Tailscale's 100.64.0.0/10.
+fn is_private(published: &str) -> bool {
+    let address = published.rsplit_once(':').map_or("", |(address, _)| address).trim_matches(['[', ']']);
+    match address.parse() {
+        Ok(IpAddr::V4(ip)) => {
+            ip.is_loopback()
+                || ip.is_private()
+                || ip.is_link_local()
+                || matches!(ip.octets(), [100, 64..128, ..])
+        }
+        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+        Err(_) => ["127.", "localhost", "[::1]", "::1:"].iter().any(|local| published.starts_with(local)),
+    }
 }
 
 /// The port of a database, cache or queue: that of its command, or its image's.
@@ -206,7 +224,9 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     for port in ports.iter().filter(|port| port.reach != Reach::Services && !is_served(port)) {
         let fix = match (port.is_udp, is_http && port.number == main.number) {
             (true, _) => "`[[udp]]` opens it at the edges",
-            (false, true) => "`public = true`, or a port without `127.0.0.1`, makes edges serve it",
+            (false, true) => {
+                "`public = true`, or a port without a local or private address, makes edges serve it"
+            }
             (false, false) => "`[[tcp]]` opens it at the edges",
         };
         notes.lost(port.line, &key, format!("only the app's services can reach this port: {fix}"));

@@ -21,6 +21,9 @@ const BEFORE_PASSWORD: [&str; 8] = [
     "--auth ",
 ];
 
+/// Maximum number of secrets whose copies are looked for, since each takes a pass over the file.
+const SEARCHED_MAX: usize = 1_000;
+
 /// How scripts in Python, JavaScript, Ruby and PHP read a variable.
 const ENVIRONMENT_LOOKUPS: [&str; 6] =
     ["os.environ", "os.getenv(", "process.env.", "ENV[", "ENV.fetch(", "getenv("];
@@ -48,12 +51,13 @@ pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
         let name = format!("{}-password", draft.service.name);
         commands(draft).for_each(|words| hide_in_words(words, &name, table));
     }
+    let known = distinctive_values(table);
     for draft in drafts {
         for variable in &mut draft.service.env {
             let Setting::Text(text) = &mut variable.value else { continue };
-            hide_copies(text, table);
+            hide_copies(text, &known);
         }
-        commands(draft).flatten().for_each(|word| hide_copies(word, table));
+        commands(draft).flatten().for_each(|word| hide_copies(word, &known));
     }
 }
 
@@ -65,25 +69,38 @@ fn commands(draft: &mut Draft) -> impl Iterator<Item = &mut Vec<String>> {
     draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks)
 }
 
-/// Hides the values that are known to be secret from another place. A password such as `postgres` is also the name of
-/// other things, so only those count that could not be.
-fn hide_copies(text: &mut String, table: &SecretTable) {
-    let is_distinctive = |value: &&str| {
+/// Hides the values that are known to be secret from another place.
+fn hide_copies(text: &mut String, known: &[(String, char)]) {
+    for (value, marker) in known {
+        let is_word = |char: char| char.is_ascii_alphanumeric();
+        let (mut hidden, mut done) = (String::new(), 0);
+        for (at, _) in text.match_indices(value.as_str()) {
+            if !text[..at].ends_with(is_word) && !text[at + value.len()..].starts_with(is_word) {
+                hidden += &text[done..at];
+                hidden.push(*marker);
+                done = at + value.len();
+            }
+        }
+        if done > 0 {
+            *text = hidden + &text[done..];
+        }
+    }
+}
+
+/// The secrets whose copies are hidden, longest first. A password such as `postgres` is also the name of other things.
+fn distinctive_values(table: &mut SecretTable) -> Vec<(String, char)> {
+    let is_distinctive = |value: &String| {
         let has = |class: fn(&u8) -> bool| value.as_bytes().iter().any(class);
         value.len() >= 8
             && has(u8::is_ascii_alphabetic)
             && (has(u8::is_ascii_digit) || has(u8::is_ascii_uppercase))
     };
-    // A password may contain the delimiters of the second round.
-    for delimiters in ["\"'", "\"';&=,:@()"] {
-        let is_delimiter = |char: char| char.is_whitespace() || delimiters.contains(char);
-        let hide = |piece: &str| {
-            let value = piece.strip_suffix(is_delimiter).unwrap_or(piece);
-            let marker = Some(value).filter(is_distinctive).and_then(|value| table.marker_of(value));
-            marker.map_or_else(|| piece.to_owned(), |marker| piece.replacen(value, &marker.to_string(), 1))
-        };
-        *text = text.split_inclusive(is_delimiter).map(hide).collect();
-    }
+    let values = table
+        .iter_mut()
+        .filter_map(|(marker, secret)| Some((secret.value.clone().filter(is_distinctive)?, marker)));
+    let mut values = Vec::from_iter(values.take(SEARCHED_MAX));
+    values.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+    values
 }
 
 fn hide_in_words(words: &mut [String], name: &str, table: &mut SecretTable) {

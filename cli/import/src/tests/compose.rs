@@ -311,6 +311,34 @@ fn redis_listens_where_its_configuration_says() {
 }
 
 #[test]
+fn a_port_on_a_private_address_is_not_public() {
+    for (address, is_public) in [
+        ("100.101.2.3", false),
+        ("192.168.1.5", false),
+        ("[fd7a::1]", false),
+        ("0.0.0.0", true),
+        ("203.0.113.7", true),
+    ] {
+        let (manifest, _) =
+            deployed(&format!("services: {{ a: {{ image: a, ports: ['{address}:8080:80'] }} }}"), &[]);
+        assert_eq!(service(&manifest, "a").public, is_public, "{address}");
+    }
+}
+
+#[test]
+fn a_built_database_is_known_through_arguments_and_stages() {
+    for dockerfile in ["ARG V=17\nFROM postgres:${V}", "ARG V=\"17\"\nFROM postgres:$V AS base\nFROM base"] {
+        for (build, expected) in
+            [(".", "/var/lib/postgresql/data"), ("{ context: ., args: { V: 18 } }", "/var/lib/postgresql")]
+        {
+            let (manifest, _) =
+                deployed(&format!("services: {{ db: {{ build: {build} }} }}"), &[("Dockerfile", dockerfile)]);
+            assert_eq!(service(&manifest, "db").volumes[0].path_in_container(), expected, "{dockerfile}");
+        }
+    }
+}
+
+#[test]
 fn a_built_sentinel_is_known_by_its_dockerfile() {
     let dockerfile = "FROM redis:8\nCMD [\"sh\", \"-c\", \"exec redis-server /s.conf --sentinel\"]";
     let (manifest, _) = deployed("services: { s: { build: . } }", &[("Dockerfile", dockerfile)]);

@@ -14,7 +14,7 @@ fn no_secret_is_in_the_manifest_or_a_note() {
     let url = service(&manifest, "web").templates["DATABASE_URL"].to_string();
     assert_eq!(url, "postgres://app:${secret:DB_PASSWORD}@shop-db/app");
     assert!(has_note(&import, 9, "atoll secrets set DB_PASSWORD --app folder"), "{:#?}", import.notes);
-    let line = r#"exec docker-entrypoint.sh --port 6380 --requirepass "$${SECRET_REDIS_URL_PASSWORD}""#;
+    let line = r#"exec docker-entrypoint.sh --port 6380 --requirepass "$${SECRET_REDIS_URL_PASSWORD?}""#;
     assert_eq!(args(&manifest, "cache"), ["sh", "-c", line]);
 }
 
@@ -66,15 +66,35 @@ fn a_script_prints_what_it_would_with_the_secret_in_its_text() {
 #[test]
 fn every_copy_of_a_distinctive_password_is_hidden() {
     let text = r#"services:
-  master: { image: redis, command: --requirepass Marker20xx }
+  master: { image: redis, command: --requirepass Mark3r@2:0/x= }
   db: { image: postgres, environment: { POSTGRES_PASSWORD: postgres, POSTGRES_USER: postgres } }
   sentinel:
     image: redis
-    command: [sh, -c, 'echo "sentinel auth-pass m Marker20xx" >/s.conf; exec redis-sentinel /s.conf']
-    environment: { CFG: '{"auth":"Marker20xx"}' }"#;
+    command: [sh, -c, 'echo "sentinel auth-pass m Mark3r@2:0/x=" >/s.conf; exec redis-sentinel /s.conf']
+    environment: { CFG: '{"auth":"Mark3r@2:0/x="}' }"#;
     let (manifest, import) = deployed(text, &[]);
-    assert!(!import.manifest.contains("Marker20xx") && to_do(&import).is_empty(), "{}", import.manifest);
+    assert!(!import.manifest.contains("Mark3r@2:0/x=") && to_do(&import).is_empty(), "{}", import.manifest);
     assert_eq!(service(&manifest, "db").env["POSTGRES_USER"], "postgres");
+}
+
+#[test]
+fn a_script_never_runs_with_another_value_than_its_secret() {
+    for (command, printed) in [
+        ("[env, -i, /bin/sh, -c, 'echo ran ${PASSWORD}']", ""),
+        ("[sh, -c, 'PGPASSWORD=other; echo ${PASSWORD}']", "right\n"),
+    ] {
+        let text = format!(
+            "services: {{ a: {{ image: a, environment: {{ PGPASSWORD: $PASSWORD }}, command: {command} }} }}"
+        );
+        let (manifest, _) = deployed(&text, &[("$PASSWORD", "right")]);
+        let words = Vec::from_iter(args(&manifest, "a").iter().map(|word| word.replace("$$", "$")));
+        let env = service(&manifest, "a").secrets.keys().map(|name| (name, "right"));
+        let output = std::process::Command::new(&words[0]).args(&words[1..]).envs(env).output().unwrap();
+        assert_eq!(
+            (output.stdout.as_slice(), output.status.success()),
+            (printed.as_bytes(), !printed.is_empty())
+        );
+    }
 }
 
 #[test]
