@@ -289,6 +289,28 @@ async fn logs_come_from_the_hosts_in_order_and_one_that_is_away_is_named() {
 }
 
 #[tokio::test]
+async fn a_new_instance_is_followed_from_its_start_also_if_its_host_does_not_know_it_yet() {
+    use atoll_wire::node::{NodeMessage, control_message::Ask, node_message::Answer};
+    let platform = Platform::start().await;
+    let (line, mut asked) = platform.parts.attached.attach("fra1-host".parse().unwrap());
+    deploy(&platform, None, shop(&[("fra", 1)])).await;
+    let request = Request::get("/v1/logs?app=shop&tail=0&follow=true");
+    let request = request.header("authorization", format!("Bearer {}", platform.token));
+    let _stream = platform.send(request.body(Full::default()).unwrap()).await;
+    platform.reconcile(healthy);
+    let mut tails = Vec::new();
+    while tails.len() < 2 {
+        let next = tokio::time::timeout(Duration::from_secs(30), asked.recv());
+        let message = next.await.unwrap().unwrap().unwrap();
+        let Some(Ask::ReadLogs(question)) = message.ask else { continue };
+        tails.push(question.tail_lines);
+        let answer = Some(Answer::Error("no such instance".to_owned()));
+        line.deliver(NodeMessage { id: message.id, answer, last: true });
+    }
+    assert_eq!(tails, [10_000, 10_000]);
+}
+
+#[tokio::test]
 async fn outside_loopback_the_api_speaks_tls_under_the_mesh_root() {
     use std::sync::Arc;
     let platform = Platform::start().await;

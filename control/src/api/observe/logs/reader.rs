@@ -45,6 +45,8 @@ impl LogEvent {
 struct InstanceReader {
     placement: Placement,
     state: State,
+    /// How many earlier lines are asked for, until there is a `position`.
+    tail: u32,
     /// The position after its last line, where reading resumes.
     position: Option<u64>,
     /// Failed attempts in a row.
@@ -225,8 +227,8 @@ impl Reader {
             window: 0,
         };
         let answers = self.api.attached.stream_logs(&placement.host, &placement.cluster.org, ask);
-        self.met
-            .insert(instance.clone(), InstanceReader { placement, state: State::Read, position, failures });
+        let reader = InstanceReader { placement, state: State::Read, tail, position, failures };
+        self.met.insert(instance.clone(), reader);
         self.merge.join(instance.clone(), past);
         match answers {
             Ok(answers) => self.ask(instance, answers),
@@ -349,13 +351,13 @@ impl Reader {
             }
         }
         for placement in placements {
-            match self.met.get(&placement.instance).map(|met| met.state) {
+            match self.met.get(&placement.instance).map(|met| (met.state, met.tail)) {
                 None if self.met.len() < INSTANCES_MAX => self.meet(placement, TAIL_OF_NEW, false),
-                Some(State::Away) if !self.merge.has(&placement.instance) => {
-                    let tail = self.asked.tail;
+                // A new instance is often asked before its host has started it, and must still be read from its start.
+                Some((State::Away, tail)) if !self.merge.has(&placement.instance) => {
                     self.meet(placement, tail, false);
                 }
-                None | Some(State::Away | State::Read | State::Over) => {}
+                None | Some(_) => {}
             }
         }
     }
