@@ -187,7 +187,10 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
     let advice = advice::for_cause(&deploy.cause.clone().unwrap_or_default(), app);
     let are_back = |status: AppStatus| {
-        !status.services.is_empty() && stopped.iter().all(|service| is_back(&status, service))
+        !status.services.is_empty()
+            && served_by(deploy, &status).is_empty()
+            && has_previous_secrets(&status)
+            && stopped.iter().all(|service| is_back(&status, service))
     };
     if wait_for_status(api, &path, |status| status.is_some_and(are_back)).await {
         return Err(failure
