@@ -6,7 +6,6 @@
 
 mod commands;
 mod conda;
-mod dockerfile;
 mod image;
 mod isolation;
 mod lowering;

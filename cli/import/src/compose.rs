@@ -28,7 +28,8 @@ mod shared_volumes;
 mod variables;
 mod volumes;
 
-use crate::app::{App, Service};
+use crate::app::{App, Service, Setting};
+use crate::dockerfile::Stage;
 use crate::names::{ServiceNames, choose_app};
 use crate::notes::Notes;
 use crate::tree::{Fields, LocatedText, Node};
@@ -47,8 +48,8 @@ struct Draft {
     hosts: Vec<LocatedText>,
     /// Its `image`, also if that only names the result of `build`.
     image: Option<String>,
-    /// The text of its Dockerfile.
-    dockerfile: Option<String>,
+    /// What its Dockerfile says.
+    dockerfile: Option<Stage>,
     entrypoint: Option<Vec<String>>,
     command: Option<Vec<String>>,
     dependencies: Vec<order::Dependency>,
@@ -79,12 +80,22 @@ impl Draft {
 
     /// The image that it runs, or from which it is built.
     fn base_image(&self) -> Option<String> {
-        let args = match &self.service.container {
-            Some(crate::app::Container::Build(build)) => Some(&build.args),
-            _ => None,
-        };
-        let built = self.dockerfile.as_deref().and_then(|text| crate::dockerfile::base_image(text, args));
-        built.or_else(|| self.image.clone())
+        self.dockerfile.as_ref().map(|stage| stage.base_image.clone()).or_else(|| self.image.clone())
+    }
+
+    /// The words of its entrypoint and its command, or else those of its Dockerfile's command.
+    fn effective_words(&self) -> impl Iterator<Item = &String> {
+        let stage = self.dockerfile.iter().filter(|_| self.words().next().is_none());
+        self.words().chain(stage.flat_map(|stage| &stage.command).flat_map(|command| &command.run))
+    }
+
+    /// A variable of the file, or else of its Dockerfile, if it is plain text.
+    fn variable(&self, name: &str) -> Option<&str> {
+        match self.service.env.iter().find(|variable| variable.name == name).map(|variable| &variable.value) {
+            Some(Setting::Text(text)) => Some(text),
+            Some(_) => None,
+            None => self.dockerfile.as_ref()?.env.get(name).map(String::as_str),
+        }
     }
 
     /// Whether Compose restarts it after it has exited with status 0.
@@ -131,11 +142,12 @@ fn read_project(
     let mut drafts = read_services(&services, ServiceNames::new(&name), project, notes)?;
     note_name_collisions(&drafts, &name, project.deployed, notes);
     build::share(&mut drafts);
-    secrets::hide(&mut drafts, &mut project.variables.secrets);
+    secrets::hide(&mut drafts, &mut project.variables.secrets, notes);
     let nothing = DeployedApp::default();
     let deployed = project.deployed.filter(|app| app.has_revisions).unwrap_or(&nothing);
     secret_names::settle(&drafts, &mut project.variables.secrets, deployed);
     clients::mark(&mut drafts);
+    ports::keep_served(&mut drafts, deployed, notes);
     addresses::settle(&mut drafts, notes);
     shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {

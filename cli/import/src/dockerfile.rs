@@ -1,12 +1,162 @@
-//! Finds in a Dockerfile what starts its commands.
+//! Finds what a Dockerfile says about the image that a build makes of it.
 
 use crate::command::{Command, of_line, of_words};
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use crate::folder::join;
+use atoll_manifest::Build;
+use atoll_model::dockerfile::{self, Instruction, words};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Limits on what is filled into a base image's reference.
-const ARGS_MAX: usize = 64;
-const REFERENCE_BYTES_MAX: usize = 512;
+/// Limits on what is kept of a Dockerfile, since each stage copies that of its base.
+const STAGES_MAX: usize = 128;
+const VARIABLES_MAX: usize = 256;
+const VALUE_BYTES_MAX: usize = 512;
+const NESTING_MAX: usize = 8;
+
+type Variables = BTreeMap<String, String>;
+
+/// A build stage, with what it inherits from earlier ones. Nothing is known of the base image's own settings.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Stage {
+    /// The image that it begins with.
+    pub(crate) base_image: String,
+    pub(crate) entrypoint: Option<Command>,
+    pub(crate) command: Option<Command>,
+    /// Its `ENV`. A variable of the base image stays `$NAME` in a value.
+    pub(crate) env: Variables,
+    pub(crate) volumes: BTreeSet<String>,
+    args: Variables,
+}
+
+impl Stage {
+    /// Reads the build's `target`, or else the last stage.
+    pub(crate) fn read(text: &str, build: &Build) -> Option<Self> {
+        let (mut global_args, mut named) = (Variables::new(), BTreeMap::<String, Self>::new());
+        let (mut stage, mut name) = (None::<Self>, None::<String>);
+        let target = build.target.as_deref().map(str::to_lowercase);
+        for instruction in dockerfile::parse(text) {
+            match (instruction.keyword.as_str(), &mut stage) {
+                ("FROM", _) if target.is_some() && name == target => break,
+                ("FROM", _) => {
+                    named.extend(name.take().zip(stage.take()).filter(|_| named.len() < STAGES_MAX));
+                    let mut words = words(&instruction.arguments);
+                    // Only the arguments before the first stage apply here, and an unknown one is empty.
+                    let lookup = |name: &str| Some(global_args.get(name).cloned().unwrap_or_default());
+                    let base_image = expand(words.next().unwrap_or_default(), &lookup);
+                    let earlier = named.get(&base_image.to_lowercase()).cloned();
+                    stage = Some(earlier.unwrap_or_else(|| Self { base_image, ..Self::default() }));
+                    name = words.nth(1).map(str::to_lowercase);
+                }
+                ("ARG", None) => {
+                    for word in words(&instruction.arguments) {
+                        let argument = argument(word, build, &|name| global_args.get(name).cloned());
+                        global_args.extend(argument.filter(|_| global_args.len() < VARIABLES_MAX));
+                    }
+                }
+                (_, Some(stage)) => stage.apply(&instruction, build, &global_args),
+                (_, None) => {}
+            }
+        }
+        stage
+    }
+
+    fn apply(&mut self, instruction: &Instruction, build: &Build, global_args: &Variables) {
+        let text = instruction.arguments.as_str();
+        let command = || match instruction.json_arguments() {
+            Some(words) => of_words(words.iter().map(String::as_str)),
+            None => of_line(text),
+        };
+        match instruction.keyword.as_str() {
+            "ENTRYPOINT" => self.entrypoint = Some(command()),
+            "CMD" => self.command = Some(command()),
+            _ if self.env.len() + self.args.len() + self.volumes.len() >= VARIABLES_MAX => {}
+            "ARG" => {
+                for word in words(text).take(VARIABLES_MAX) {
+                    let global = || Some((word.to_owned(), global_args.get(word)?.clone()));
+                    let argument = argument(word, build, &|name| self.value(name)).or_else(global);
+                    self.args.extend(argument);
+                }
+            }
+            "ENV" => {
+                let pairs: Vec<(&str, &str)> = match text.split_once(char::is_whitespace) {
+                    Some((name, value)) if !name.contains('=') => vec![(name, value.trim())],
+                    _ => words(text).filter_map(|word| word.split_once('=')).take(VARIABLES_MAX).collect(),
+                };
+                let values = pairs.into_iter().map(|(name, value)| (name.to_owned(), self.expand(value)));
+                let values = Vec::from_iter(values);
+                self.env.extend(values);
+            }
+            "VOLUME" => {
+                let paths = instruction.json_arguments();
+                let paths = paths.unwrap_or_else(|| words(text).map(str::to_owned).collect());
+                let paths = paths.iter().take(VARIABLES_MAX).map(|path| self.expand(path));
+                let paths = Vec::from_iter(paths.filter(|path| !path.contains('$')));
+                self.volumes.extend(paths.iter().map(|path| join("/", path)));
+            }
+            _ => {}
+        }
+    }
+
+    fn value(&self, name: &str) -> Option<String> {
+        self.env.get(name).or_else(|| self.args.get(name)).cloned()
+    }
+
+    fn expand(&self, word: &str) -> String {
+        expand(word, &|name| self.value(name))
+    }
+}
+
+type Lookup<'l> = &'l dyn Fn(&str) -> Option<String>;
+
+/// The value that `NAME[=DEFAULT]` gets in a build.
+fn argument(word: &str, build: &Build, lookup: Lookup<'_>) -> Option<(String, String)> {
+    let (name, default) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+    let value = build.args.get(name).cloned().or_else(|| Some(expand(default?, lookup)))?;
+    Some((name.to_owned(), value))
+}
+
+/// Removes a word's quotes, and replaces `$NAME`, `${NAME}`, `${NAME:-DEFAULT}` and their like. What is not known stays.
+fn expand(word: &str, lookup: Lookup<'_>) -> String {
+    match word.len() <= VALUE_BYTES_MAX && word.matches("${").count() <= NESTING_MAX {
+        true if word.starts_with('\'') => dockerfile::unquoted(word),
+        true => Some(substitute(&dockerfile::unquoted(word), lookup))
+            .filter(|value| value.len() <= VALUE_BYTES_MAX)
+            .unwrap_or_else(|| word.to_owned()),
+        false => "$".to_owned(),
+    }
+}
+
+fn substitute(mut text: &str, lookup: Lookup<'_>) -> String {
+    let name_end =
+        |text: &str| text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
+    let mut result = String::new();
+    while let Some((before, after)) = text.split_once('$') {
+        let (name, modifier, rest) = match after.strip_prefix('{').and_then(split_at_brace) {
+            Some((inner, rest)) => (&inner[..name_end(inner)], &inner[name_end(inner)..], rest),
+            None => (&after[..name_end(after)], "", &after[name_end(after)..]),
+        };
+        let (operation, counts_empty) = modifier.strip_prefix(':').map_or((modifier, false), |it| (it, true));
+        let value = lookup(name).filter(|value| !(counts_empty && value.is_empty()));
+        let value = match operation.split_at_checked(1) {
+            Some(("-", default)) => value.or_else(|| Some(substitute(default, lookup))),
+            Some(("+", other)) => Some(value.map(|_| substitute(other, lookup)).unwrap_or_default()),
+            Some(("?", _)) | None => value,
+            Some(_) => None,
+        };
+        result += before;
+        result += &value.unwrap_or_else(|| format!("${}", &after[..after.len() - rest.len()]));
+        text = rest;
+    }
+    result + text
+}
+
+/// Splits at the `}` that closes a brace which was opened before the text.
+fn split_at_brace(text: &str) -> Option<(&str, &str)> {
+    let mut depth = 1;
+    text.split_once(|char| {
+        depth += i32::from(char == '{') - i32::from(char == '}');
+        depth == 0
+    })
+}
 
 /// A command after its entrypoint, unless that only prepares the container.
 pub(crate) fn started_by(entrypoint: &Command, command: &Command) -> Command {
@@ -23,94 +173,6 @@ pub(crate) fn started_by(entrypoint: &Command, command: &Command) -> Command {
     Command {
         env: [entrypoint.env.as_slice(), &command.env].concat(),
         run: [&words[own..], &command.run].concat(),
-    }
-}
-
-/// Reads the `ENTRYPOINT` or `CMD` of an image that is made of the stage `target`, or of the last one.
-pub(crate) fn instruction(text: &str, target: Option<&str>, wanted: &str) -> Option<Command> {
-    let mut command = None;
-    let mut named: HashMap<String, Option<Command>> = HashMap::new();
-    let mut name = None;
-    for line in instructions(text) {
-        let (instruction, rest) = line.split_once(char::is_whitespace).unwrap_or((line.as_str(), ""));
-        let rest = rest.trim();
-        match instruction.to_ascii_uppercase().as_str() {
-            "FROM" => {
-                if name.is_some() && name.as_deref() == target {
-                    break;
-                }
-                named.extend(name.take().map(|name| (name, command)));
-                let words: Vec<&str> =
-                    rest.split_whitespace().filter(|word| !word.starts_with("--")).collect();
-                let base = words.first().copied().unwrap_or_default();
-                command = named.get(base).cloned().flatten();
-                name = words.get(2).map(|name| (*name).to_owned());
-            }
-            other if other == wanted => command = Some(words(rest)),
-            _ => {}
-        }
-    }
-    command
-}
-
-/// The image that the last stage begins with, through earlier stages and with the build's arguments.
-pub(crate) fn base_image(text: &str, args: Option<&BTreeMap<String, String>>) -> Option<String> {
-    let (mut values, mut stages, mut image) = (BTreeMap::new(), BTreeMap::<String, String>::new(), None);
-    for line in instructions(text) {
-        let words = Vec::from_iter(line.split_whitespace().filter(|word| !word.starts_with("--")));
-        match words[..] {
-            // Only arguments before the first stage apply to `FROM`.
-            [first, setting]
-                if first.eq_ignore_ascii_case("ARG") && image.is_none() && values.len() < ARGS_MAX =>
-            {
-                let (name, default) =
-                    setting.split_once('=').map_or((setting, None), |(name, value)| (name, Some(value)));
-                let value = args.and_then(|args| args.get(name)).map(String::as_str).or(default);
-                values
-                    .extend(value.map(|value| (name.to_owned(), value.trim_matches(['"', '\'']).to_owned())));
-            }
-            [first, base, ref rest @ ..] if first.eq_ignore_ascii_case("FROM") => {
-                // In reverse, so that `$AB` is replaced before `$A`.
-                let base = values.iter().rev().fold(base.to_owned(), |base, (name, value)| {
-                    let filled = base.replacen(&format!("${{{name}}}"), value, 1).replacen(
-                        &format!("${name}"),
-                        value,
-                        1,
-                    );
-                    if filled.len() > REFERENCE_BYTES_MAX { base } else { filled }
-                });
-                let base = stages.get(&base.to_lowercase()).cloned().unwrap_or(base);
-                stages.extend(rest.get(1).map(|stage| (stage.to_lowercase(), base.clone())));
-                image = Some(base);
-            }
-            _ => {}
-        }
-    }
-    image
-}
-
-/// The instructions, with continued lines joined.
-fn instructions(text: &str) -> Vec<String> {
-    let mut all: Vec<String> = Vec::new();
-    let mut continues = false;
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (part, goes_on) = line.strip_suffix('\\').map_or((line, false), |part| (part, true));
-        match all.last_mut().filter(|_| continues) {
-            Some(last) => last.push_str(part),
-            None => all.push(part.to_owned()),
-        }
-        continues = goes_on;
-    }
-    all
-}
-
-/// A command as a list in JSON, or as a line for a shell.
-fn words(text: &str) -> Command {
-    let list = format!("words = {text}").parse::<toml::Table>().ok();
-    let list = list.as_ref().and_then(|table| table.get("words")?.as_array());
-    match list {
-        Some(words) => of_words(words.iter().filter_map(toml::Value::as_str)),
-        None => of_line(text),
     }
 }
 
@@ -134,14 +196,45 @@ mod tests {
             ("", "x 80"),
         ] {
             let command = of_words(["x", "80"]);
-            let started = instruction(text, None, "ENTRYPOINT")
+            let started = Stage::read(text, &Build::default())
+                .and_then(|stage| stage.entrypoint)
                 .map_or_else(|| command.clone(), |first| started_by(&first, &command));
             assert_eq!(started.run.join(" "), run, "{text}");
         }
         let stages = "FROM a AS dev\nENTRYPOINT dev\nFROM a AS prod\nENTRYPOINT prod";
+        let stage = Stage::read(stages, &Build { target: Some("Dev".to_owned()), ..Build::default() });
         assert_eq!(
-            instruction(stages, Some("dev"), "ENTRYPOINT").map(|first| first.run),
+            stage.and_then(|stage| stage.entrypoint).map(|first| first.run),
             Some(vec!["dev".to_owned()])
         );
+    }
+
+    #[test]
+    fn arguments_are_expanded_as_by_buildkit() {
+        let build = Build { args: [("GIVEN".to_owned(), "16".to_owned())].into(), ..Build::default() };
+        for (text, image) in [
+            ("FROM postgres:${V:-17}", "postgres:17"),
+            ("ARG V=\nFROM postgres:${V:-${W:-17}}", "postgres:17"),
+            ("ARG A=postgres GIVEN=17\nFROM $A:$GIVEN", "postgres:16"),
+            ("ARG V=17\nARG IMAGE=\"postgres:${V}\"\nFROM --platform=$P ${IMAGE}", "postgres:17"),
+            ("ARG OS=alpine\nFROM postgres:17${OS:+-$OS}${NONE:+-x}", "postgres:17-alpine"),
+            ("FROM postgres:17$GIVEN", "postgres:17"),
+            ("ARG V=17.2\nFROM postgres:${V%.*}", "postgres:${V%.*}"),
+            ("FROM postgres:17\nRUN <<E\nFROM x\nE\n", "postgres:17"),
+        ] {
+            assert_eq!(
+                Stage::read(text, &build).map(|stage| stage.base_image).as_deref(),
+                Some(image),
+                "{text}"
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_read(text in "(FROM |ARG |ENV |VOLUME |A|=|\\$|\\{|\\}|:|-|\\+|é|'| |\n){0,60}") {
+            let stage = Stage::read(&text, &Build::default()).unwrap_or_default();
+            assert!(stage.env.values().chain([&stage.base_image]).all(|value| value.len() <= VALUE_BYTES_MAX));
+        }
     }
 }

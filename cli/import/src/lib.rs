@@ -76,6 +76,8 @@ pub struct DeployedApp {
     pub volume_owners: BTreeSet<String>,
     /// The entries of [`Import::compose_inputs`] with which its services were deployed.
     pub compose_inputs: BTreeSet<String>,
+    /// The services that edges serve, each with its port.
+    pub public_ports: BTreeMap<String, u16>,
 }
 
 /// A volume that has data on the platform.

@@ -2,9 +2,9 @@
 
 use crate::app::{App, Container, Origin, Service, dockerfile_path};
 use crate::command::Command;
-use crate::dockerfile::started_by;
+use crate::dockerfile::{Stage, started_by};
 use crate::notes::Notes;
-use crate::{Options, SourceFolder, dockerfile};
+use crate::{Options, SourceFolder};
 use atoll_model::image::Image;
 
 pub(crate) fn find(app: &mut App, options: &Options<'_>, folder: &dyn SourceFolder, notes: &mut Notes) {
@@ -20,7 +20,7 @@ pub(crate) fn find(app: &mut App, options: &Options<'_>, folder: &dyn SourceFold
         {
             service.container = Some(Container::Build(build.clone()));
             pass_as_arguments(service);
-            let entrypoint = dockerfile::instruction(&text, build.target.as_deref(), "ENTRYPOINT");
+            let entrypoint = Stage::read(&text, build).and_then(|stage| stage.entrypoint);
             if let Some(entrypoint) = entrypoint.filter(|_| !has_entrypoint(service)) {
                 with_entrypoint(service, &entrypoint);
             }

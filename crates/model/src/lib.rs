@@ -42,6 +42,7 @@ pub mod cache;
 pub mod catalog;
 pub mod cluster;
 pub mod condition;
+pub mod dockerfile;
 pub mod domain;
 pub mod duration;
 pub mod egress;

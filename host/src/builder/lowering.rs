@@ -1,8 +1,8 @@
 //! Expresses BuildKit's syntax in that of the host's builder, where the result is the same, and refuses the rest by name.
 
-use super::dockerfile::{self, Instruction, unquoted, words};
 use atoll_bundle::Digest;
 use atoll_model::build::has_bind_mount;
+use atoll_model::dockerfile::{self, Instruction, unquoted, words};
 use atoll_model::variable::is_variable;
 use std::collections::BTreeMap;
 

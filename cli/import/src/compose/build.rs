@@ -5,6 +5,7 @@ use super::secret_table::is_marker;
 use super::variables::Place;
 use super::{Draft, keys};
 use crate::app::{Container, Origin, dockerfile_path};
+use crate::dockerfile::Stage;
 use crate::notes::Notes;
 use crate::secrets::{BUILD_ARGUMENT, is_secret};
 use crate::tree::{Fields, LocatedText};
@@ -59,7 +60,10 @@ fn read_build(mut fields: Fields, draft: &mut Draft, project: &mut Project<'_>, 
         dockerfile = Some("Containerfile".to_owned());
     }
     let build = Build { context, dockerfile, args, target, ..Build::default() };
-    draft.dockerfile = project.folder.read(&dockerfile_path(&build));
+    draft.dockerfile = project
+        .folder
+        .read(&dockerfile_path(&build))
+        .map(|text| Stage::read(&text, &build).unwrap_or_default());
     if draft.dockerfile.is_some() {
         draft.service.container = Some(Container::Build(build));
     } else if project.deployed.is_some() {

@@ -3,11 +3,11 @@
 
 use super::secret_table::{SecretTable, is_marker};
 use super::{Draft, images};
+use crate::ImportError;
 use crate::app::{Probe, Setting, Variable};
 use crate::command::literal;
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
-use crate::{ImportError, dockerfile};
 use atoll_model::variable::is_variable;
 
 pub(super) fn read(fields: &mut Fields, draft: &mut Draft) -> Result<(), ImportError> {
@@ -54,13 +54,6 @@ fn split(line: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(words)
 }
 
-/// The `ENTRYPOINT` or `CMD` of a service's Dockerfile, in the manifest's syntax.
-pub(super) fn of_dockerfile(draft: &Draft, instruction: &str) -> Option<Vec<String>> {
-    let Some(crate::app::Container::Build(build)) = &draft.service.container else { return None };
-    let command = dockerfile::instruction(draft.dockerfile.as_ref()?, build.target.as_deref(), instruction)?;
-    Some(command.run)
-}
-
 /// Writes a service's commands and checks in the manifest's syntax.
 pub(super) fn finish(draft: &mut Draft, secrets: &SecretTable, notes: &mut Notes) {
     let (line, key) = (draft.service.run_line, draft.key_of("command"));
@@ -74,7 +67,8 @@ pub(super) fn finish(draft: &mut Draft, secrets: &SecretTable, notes: &mut Notes
     let whole: Vec<String> = draft.words().cloned().collect();
     let has_secret = whole.iter().any(|word| word.contains(is_marker));
     let after = |first: Vec<String>| [first, whole.clone()].concat();
-    let in_image = of_dockerfile(draft, "ENTRYPOINT").filter(|words| !words.is_empty());
+    let in_image = draft.dockerfile.as_ref().and_then(|stage| Some(stage.entrypoint.clone()?.run));
+    let in_image = in_image.filter(|words| !words.is_empty());
     let known = draft.image.as_deref().and_then(images::entrypoint);
     let (settings, run) = (&mut draft.service.settings, &mut draft.service.run);
     match &draft.entrypoint {

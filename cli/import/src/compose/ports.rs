@@ -1,7 +1,8 @@
 //! `ports` and `expose`, and which of a service's ports becomes its main one.
 
-use super::{Draft, commands, images};
-use crate::app::{FurtherPort, Protocol, Setting};
+use super::{Draft, images};
+use crate::DeployedApp;
+use crate::app::{FurtherPort, Protocol};
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 use std::net::IpAddr;
@@ -121,7 +122,7 @@ fn parse(text: &str, line: usize) -> Option<impl Iterator<Item = Port> + use<>> 
 /// Tailscale's 100.64.0.0/10.
 fn is_private(published: &str) -> bool {
     let address = published.rsplit_once(':').map_or("", |(address, _)| address).trim_matches(['[', ']']);
-    match address.parse() {
+    match address.parse().map(|address: IpAddr| address.to_canonical()) {
         Ok(IpAddr::V4(ip)) => {
             ip.is_loopback()
                 || ip.is_private()
@@ -140,8 +141,7 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
         return None;
     }
     let usual = images::store_port(&draft.base_image()?)?;
-    let built = commands::of_dockerfile(draft, "CMD").filter(|_| draft.words().next().is_none());
-    let line = draft.words().chain(built.iter().flatten()).map(String::as_str).collect::<Vec<_>>().join(" ");
+    let line = draft.effective_words().map(String::as_str).collect::<Vec<_>>().join(" ");
     let words: Vec<&str> = line.split([' ', '=', '\n', ';']).collect();
     let of_option = |pair: &[&str]| match pair {
         ["--port" | "-p" | "port", number] => number.parse().ok().filter(|number| *number > 0),
@@ -196,8 +196,30 @@ fn is_client_script(draft: &Draft) -> bool {
 }
 
 fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {
-    let variable = draft.service.env.iter().find(|variable| names.contains(&variable.name.as_str()))?;
-    if let Setting::Text(text) = &variable.value { text.parse().ok() } else { None }
+    names.iter().find_map(|name| draft.variable(name))?.parse().ok()
+}
+
+/// Keeps a service's HTTP port for the deploy in which another one is published in its place. Visitors use that port
+/// until the other service is healthy.
+pub(super) fn keep_served(drafts: &mut [Draft], deployed: &DeployedApp, notes: &mut Notes) {
+    let is_published =
+        |draft: &Draft| draft.ports.iter().any(|port| port.reach == Reach::Everybody && port.may_be_http());
+    if !drafts.iter().any(is_published) {
+        return;
+    }
+    for draft in drafts.iter_mut().filter(|draft| !is_published(draft)) {
+        let Some(&number) = deployed.public_ports.get(&draft.service.name) else { continue };
+        if draft.ports.is_empty() {
+            let (line, key) = (draft.service.line, draft.key_of("ports"));
+            let what = format!(
+                "it serves visitors on port {number} until its successor is healthy: name another port in `expose` if \
+                 it no longer listens there"
+            );
+            notes.lost(line, &key, what);
+            draft.ports.push(Port::unpublished(line, number));
+        }
+        draft.gets_http |= draft.ports.iter().any(|port| port.number == number);
+    }
 }
 
 /// Chooses the main port, its protocol, and whether edges serve it.

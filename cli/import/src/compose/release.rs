@@ -1,6 +1,5 @@
 //! Turns one-off services, such as a migration that others wait for, into release commands.
 
-use super::commands::of_dockerfile;
 use super::{Draft, order};
 use crate::app::{Protocol, Service, Variable};
 use crate::notes::Notes;
@@ -127,10 +126,10 @@ fn whole_command(job: &Draft) -> Option<Vec<String>> {
     } else if !settings.entrypoint.is_empty() {
         [&settings.entrypoint[..], &settings.args].concat()
     } else {
-        job.dockerfile.as_ref()?;
-        let args =
-            Some(settings.args.clone()).filter(|args| !args.is_empty()).or_else(|| of_dockerfile(job, "CMD"));
-        [of_dockerfile(job, "ENTRYPOINT").unwrap_or_default(), args.unwrap_or_default()].concat()
+        let stage = job.dockerfile.clone()?;
+        let args = Some(settings.args.clone()).filter(|args| !args.is_empty());
+        let args = args.or(stage.command.map(|command| command.run));
+        [stage.entrypoint.map(|command| command.run).unwrap_or_default(), args.unwrap_or_default()].concat()
     };
     (!words.is_empty()).then_some(words)
 }

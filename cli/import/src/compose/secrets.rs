@@ -4,10 +4,11 @@ use super::Draft;
 use super::project::Project;
 use super::secret_table::{Secret, SecretTable, is_marker};
 use crate::SecretValues;
-use crate::app::{Probe, Setting};
+use crate::app::{Container, Probe, Setting};
 use crate::notes::Notes;
-use crate::secrets::{is_secret, is_secret_as_a_whole};
+use crate::secrets::{BUILD_ARGUMENT, is_secret, is_secret_as_a_whole};
 use atoll_model::{AppName, VariableTemplate};
+use std::collections::BTreeSet;
 
 /// What stands before a password in a connection string or a command.
 const BEFORE_PASSWORD: [&str; 8] = [
@@ -29,7 +30,7 @@ const ENVIRONMENT_LOOKUPS: [&str; 6] =
     ["os.environ", "os.getenv(", "process.env.", "ENV[", "ENV.fetch(", "getenv("];
 
 /// Replaces the secrets in variables and commands by markers.
-pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
+pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable, notes: &mut Notes) {
     // Whole values first: their variables give the better names.
     for variable in drafts.iter_mut().flat_map(|draft| &mut draft.service.env) {
         let Setting::Text(text) = &mut variable.value else { continue };
@@ -51,13 +52,14 @@ pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
         let name = format!("{}-password", draft.service.name);
         commands(draft).for_each(|words| hide_in_words(words, &name, table));
     }
-    let known = distinctive_values(table);
+    let known = distinctive_values(table, notes);
     for draft in drafts {
+        refuse_build_arguments(draft, &known, notes);
         for variable in &mut draft.service.env {
             let Setting::Text(text) = &mut variable.value else { continue };
-            hide_copies(text, &known);
+            hide_copies(text, &known, table);
         }
-        commands(draft).flatten().for_each(|word| hide_copies(word, &known));
+        commands(draft).flatten().for_each(|word| hide_copies(word, &known, table));
     }
 }
 
@@ -70,14 +72,14 @@ fn commands(draft: &mut Draft) -> impl Iterator<Item = &mut Vec<String>> {
 }
 
 /// Hides the values that are known to be secret from another place.
-fn hide_copies(text: &mut String, known: &[(String, char)]) {
-    for (value, marker) in known {
+fn hide_copies(text: &mut String, known: &[Spelling], table: &mut SecretTable) {
+    for Spelling { value, name } in known {
         let is_word = |char: char| char.is_ascii_alphanumeric();
         let (mut hidden, mut done) = (String::new(), 0);
         for (at, _) in text.match_indices(value.as_str()) {
             if !text[..at].ends_with(is_word) && !text[at + value.len()..].starts_with(is_word) {
                 hidden += &text[done..at];
-                hidden.push(*marker);
+                hidden.push(table.literal(name, value));
                 done = at + value.len();
             }
         }
@@ -87,19 +89,71 @@ fn hide_copies(text: &mut String, known: &[(String, char)]) {
     }
 }
 
+/// A build's arguments are part of the manifest, and can't refer to a secret.
+fn refuse_build_arguments(draft: &mut Draft, known: &[Spelling], notes: &mut Notes) {
+    let path = draft.key_of("build.args");
+    let Some(Container::Build(build)) = &mut draft.service.container else { return };
+    build.args.retain(|name, text| {
+        let is_copy = known.iter().any(|spelling| text.contains(&spelling.value));
+        if is_copy {
+            notes.todo(draft.service.line, &format!("{path}.{name}"), BUILD_ARGUMENT);
+        }
+        !is_copy
+    });
+}
+
+/// A text that gives a secret away.
+struct Spelling {
+    value: String,
+    /// The name of the secret that is made of it, unless one has this value already.
+    name: String,
+}
+
+/// A value as other places spell it: without the line end of its file, in a URL, in JSON, or in a shell's quotes.
+fn spellings(value: &str) -> BTreeSet<String> {
+    let plain = value.trim_end_matches(['\r', '\n']);
+    let escaped = |is_special: fn(char) -> bool, escape: fn(char) -> String| -> String {
+        plain.chars().map(|char| if is_special(char) { escape(char) } else { char.to_string() }).collect()
+    };
+    let is_reserved = |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~".contains(char);
+    let is_reserved_in_scripts =
+        |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~!*'()".contains(char);
+    BTreeSet::from([
+        value.to_owned(),
+        plain.to_owned(),
+        escaped(is_reserved, |char| format!("%{:02X}", u32::from(char))),
+        escaped(is_reserved, |char| format!("%{:02x}", u32::from(char))),
+        escaped(is_reserved_in_scripts, |char| format!("%{:02X}", u32::from(char))),
+        escaped(|char| "\"\\".contains(char), |char| format!("\\{char}")),
+        escaped(|char| "\"\\$`".contains(char), |char| format!("\\{char}")),
+        plain.replace('\'', r"'\''"),
+        plain.replace('\'', "''"),
+    ])
+}
+
 /// The secrets whose copies are hidden, longest first. A password such as `postgres` is also the name of other things.
-fn distinctive_values(table: &mut SecretTable) -> Vec<(String, char)> {
+fn distinctive_values(table: &mut SecretTable, notes: &mut Notes) -> Vec<Spelling> {
     let is_distinctive = |value: &String| {
         let has = |class: fn(&u8) -> bool| value.as_bytes().iter().any(class);
         value.len() >= 8
             && has(u8::is_ascii_alphabetic)
             && (has(u8::is_ascii_digit) || has(u8::is_ascii_uppercase))
     };
-    let values = table
-        .iter_mut()
-        .filter_map(|(marker, secret)| Some((secret.value.clone().filter(is_distinctive)?, marker)));
-    let mut values = Vec::from_iter(values.take(SEARCHED_MAX));
-    values.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+    let mut secrets = table.iter_mut().filter_map(|(_, secret)| {
+        Some((secret.value.as_ref().filter(|value| is_distinctive(value))?, &secret.name))
+    });
+    let mut values = Vec::new();
+    for (value, name) in secrets.by_ref().take(SEARCHED_MAX) {
+        let spellings = spellings(value).into_iter().filter(is_distinctive);
+        values.extend(spellings.map(|value| Spelling { value, name: format!("{name}-copy") }));
+    }
+    if secrets.next().is_some() {
+        let what = format!(
+            "copies of more than {SEARCHED_MAX} secrets can't be hidden: split the file into several apps"
+        );
+        notes.todo(1, "services", what);
+    }
+    values.sort_by_key(|spelling| std::cmp::Reverse(spelling.value.len()));
     values
 }
 

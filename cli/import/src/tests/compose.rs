@@ -316,6 +316,7 @@ fn a_port_on_a_private_address_is_not_public() {
         ("100.101.2.3", false),
         ("192.168.1.5", false),
         ("[fd7a::1]", false),
+        ("[::ffff:192.168.1.5]", false),
         ("0.0.0.0", true),
         ("203.0.113.7", true),
     ] {
@@ -335,6 +336,49 @@ fn a_built_database_is_known_through_arguments_and_stages() {
                 deployed(&format!("services: {{ db: {{ build: {build} }} }}"), &[("Dockerfile", dockerfile)]);
             assert_eq!(service(&manifest, "db").volumes[0].path_in_container(), expected, "{dockerfile}");
         }
+    }
+}
+
+#[test]
+fn a_built_database_gets_volumes_where_its_dockerfile_keeps_data() {
+    for (dockerfile, build, expected) in [
+        ("FROM postgres:17 AS db\nFROM python:3", "{ target: db }", "/var/lib/postgresql/data"),
+        ("FROM python:3 AS app\nFROM postgres:17", "{ target: app }", ""),
+        ("FROM postgres:17\nARG D=/pg\nENV A=b PGDATA=$D/data", ".", "/pg/data"),
+        ("FROM postgres:17\nENV PGDATA /pg/data\nVOLUME [\"/pg\"]", ".", "/pg"),
+        ("FROM postgres:17\nCMD [\"postgres\", \"-D\", \"/d\"]", ".", "/d"),
+        ("FROM mariadb\nVOLUME /binlog", ".", "/var/lib/mysql /binlog"),
+    ] {
+        let (manifest, _) =
+            deployed(&format!("services: {{ db: {{ build: {build} }} }}"), &[("Dockerfile", dockerfile)]);
+        let paths = service(&manifest, "db").volumes.iter().map(atoll_model::Volume::path_in_container);
+        assert_eq!(Vec::from_iter(paths).join(" "), expected, "{dockerfile}");
+    }
+    for (dockerfile, note) in [
+        ("FROM postgres:17\nENV PGDATA=/pg/$PG_MAJOR", "lost at each restart"),
+        ("FROM python:3\nVOLUME /uploads", "`VOLUME /uploads` is emptied"),
+    ] {
+        let (manifest, import) = deployed("services: { a: { build: . } }", &[("Dockerfile", dockerfile)]);
+        assert!(service(&manifest, "a").volumes.is_empty() && has_note(&import, 1, note), "{dockerfile}");
+    }
+}
+
+#[test]
+fn a_public_service_speaks_http_until_its_successor_serves() {
+    let before = DeployedApp {
+        has_revisions: true,
+        public_ports: [("app".to_owned(), 8000)].into(),
+        ..DeployedApp::default()
+    };
+    for (app, expected) in [
+        ("", (Some(8000), Protocol::Http)),
+        ("expose: [8000]", (Some(8000), Protocol::Http)),
+        ("expose: [9001]", (Some(9001), Protocol::Tcp)),
+    ] {
+        let text =
+            format!("services: {{ proxy: {{ image: b, ports: ['80:80'] }}, app: {{ image: a, {app} }} }}");
+        let (manifest, _) = imported(&text, &[], Some(&before));
+        assert_eq!((port(&manifest, "app"), service(&manifest, "app").public), (expected, false), "{app}");
     }
 }
 

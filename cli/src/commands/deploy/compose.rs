@@ -154,6 +154,8 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
         }
         let variables = spec["compose_inputs"].as_array().into_iter().flatten().filter_map(Value::as_str);
         found.app.compose_inputs.extend(variables.map(str::to_owned));
+        let port = spec["image"]["port"].as_u64().filter(|_| spec["public"] == true);
+        found.app.public_ports.extend(port.and_then(|port| Some((service.clone(), port.try_into().ok()?))));
         found.add_mounts(service, mounts);
         found.services.insert(service.clone());
     }

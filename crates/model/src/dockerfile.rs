@@ -2,20 +2,24 @@
 
 /// One instruction, or a comment or an empty line, which have no keyword.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Instruction {
+pub struct Instruction {
+    /// Its first line, from 1.
     pub line: usize,
     /// Its lines as they were written.
     pub source: String,
     /// In upper case.
     pub keyword: String,
+    /// The options before its arguments, such as `--from=build`.
     pub flags: Vec<String>,
     /// The text after the flags, on one line.
     pub arguments: String,
     pub heredocs: Vec<Heredoc>,
 }
 
+/// A here-document of an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Heredoc {
+pub struct Heredoc {
+    /// The word that ends it.
     pub delimiter: String,
     /// Whether variables in its body stay as they are.
     pub is_quoted: bool,
@@ -25,18 +29,22 @@ pub(super) struct Heredoc {
 
 impl Instruction {
     /// The arguments of the JSON form.
-    pub(super) fn json_arguments(&self) -> Option<Vec<String>> {
+    #[must_use]
+    pub fn json_arguments(&self) -> Option<Vec<String>> {
         serde_json::from_str(&self.arguments).ok()
     }
 
     /// The arguments and their heredocs, as a shell reads them.
-    pub(super) fn text_after_flags(&self) -> String {
+    #[must_use]
+    pub fn text_after_flags(&self) -> String {
         let heredocs = self.heredocs.iter().map(|heredoc| format!("{}{}\n", heredoc.body, heredoc.delimiter));
         format!("{}\n{}", self.arguments, heredocs.collect::<String>())
     }
 }
 
-pub(super) fn parse(text: &str) -> Vec<Instruction> {
+/// Returns the instructions, which together have all of the text.
+#[must_use]
+pub fn parse(text: &str) -> Vec<Instruction> {
     let text = text.trim_start_matches('\u{feff}');
     let escape = escape_character(text);
     let (mut lines, mut instructions) = (text.split_inclusive('\n').zip(1..).peekable(), Vec::new());
@@ -97,7 +105,7 @@ fn split(line: &str) -> Instruction {
 }
 
 /// Splits at white space outside of quotes. The words keep their quotes.
-pub(super) fn words(mut text: &str) -> impl Iterator<Item = &str> {
+pub fn words(mut text: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let word;
         (word, text) = first_word(text);
@@ -121,7 +129,9 @@ fn first_word(text: &str) -> (&str, &str) {
     (word, rest.trim_start())
 }
 
-pub(super) fn unquoted(word: &str) -> String {
+/// A word without its quotes.
+#[must_use]
+pub fn unquoted(word: &str) -> String {
     word.replace(['"', '\''], "")
 }
 
