@@ -24,6 +24,7 @@ pub(crate) mod gateway_selection;
 mod generated_secrets;
 mod guards;
 pub(crate) mod history;
+pub(crate) mod host_names;
 pub(crate) mod jobs;
 pub(crate) mod node_support;
 pub(crate) mod nodes;
@@ -183,8 +184,9 @@ pub(crate) fn promote(
     records::undone_rules::keep_for_remaining(change, &deploy, context.now_ms)?;
     deploy.state = DeployState::Serving;
     deploy.state_ms = context.now_ms;
-    // The app's new routes apply from now on: what they lead to serves.
+    // The app's new routes and host names apply from now on: what they lead to serves.
     change.put(&deploy)?;
+    host_names::move_custom_domains(change, &deploy)?;
     let published = records::publish(change, context, &deploy.org, &deploy.app)?;
     let purged = purge_replaced(change, &deploy, removes_guards, context.now_ms)?;
     (deploy.version, deploy.region_versions) = (published.global.max(purged), published.regions);
@@ -235,13 +237,13 @@ fn forget_scale_out_of_bounds(change: &Change<'_>, service: &mut Service) {
 /// Completes a deploy that succeeded.
 pub(crate) fn finish(
     change: &mut Change<'_>,
-    now_ms: u64,
+    context: &Context,
     org: &OrgName,
     deploy: &ObjectId,
 ) -> Result<(), StoreError> {
     let Some(mut deploy) = running(change, org, deploy) else { return Ok(()) };
     deploy.state = DeployState::Done;
-    deploy.state_ms = now_ms;
+    deploy.state_ms = context.now_ms;
     tracing::info!(app = %deploy.app, deploy = %deploy.id, "deploy is done");
     change.put(&deploy)?;
     if deploy.delete {
@@ -252,7 +254,20 @@ pub(crate) fn finish(
             None => Ok(()),
         };
     }
+    close_former_primary(change, context, &deploy)?;
     collect(change, &deploy.org, &deploy.app)
+}
+
+/// Closes a service to edges that was open only until they knew its successor.
+fn close_former_primary(
+    change: &mut Change<'_>,
+    context: &Context,
+    deploy: &Deploy,
+) -> Result<(), StoreError> {
+    match host_names::former_primary(change, deploy) {
+        Some(_) => records::publish(change, context, &deploy.org, &deploy.app).map(drop),
+        None => Ok(()),
+    }
 }
 
 /// Ends a deploy that failed. If instances were still being replaced, every service goes back to what it ran before.
@@ -282,6 +297,8 @@ pub(crate) fn fail(
     if undo {
         previous_secrets::unstage(change, &deploy)?;
         release_commands::after_undo(change, context, None, &deploy)?;
+    } else {
+        close_former_primary(change, context, &deploy)?;
     }
     collect(change, &deploy.org, &deploy.app)
 }

@@ -77,7 +77,7 @@ pub(crate) struct DomainArgs {
     /// App that the domain leads to [default: the app in ./atoll.toml]
     #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
-    /// Public service that the domain leads to [default: `web`, or the only public one]
+    /// Public service that the domain leads to [default: the primary one]
     #[arg(long)]
     pub service: Option<String>,
     /// PEM file with the domain's certificate, followed by its issuers' [default: the platform gets one]

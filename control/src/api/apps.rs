@@ -34,7 +34,7 @@ use crate::apps::quotas;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{AcceptOptions, Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{
-    Context, advertise, effect, node_support, preview, rule_warnings, seeding, volume_warnings,
+    Context, advertise, effect, host_names, node_support, preview, rule_warnings, seeding, volume_warnings,
 };
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
@@ -95,13 +95,14 @@ impl DeployOptions {
         org: &OrgName,
         app: CompiledApp,
     ) -> Result<CompiledApp, DeployRejection> {
+        let with_primary = |app| host_names::keep_primary(change, org, app);
         match (&self.service, self.preview_ttl_ms) {
-            (Some(service), _) => effect::only(change, org, &app, service),
+            (Some(service), _) => effect::only(change, org, &app, service).map(with_primary),
             (None, Some(_)) => {
                 preview::check_name(change, org, &app.app)?;
-                preview::check(&app).map(|()| preview::adapt(context, app))
+                preview::check(&app).map(|()| preview::adapt(context, with_primary(app)))
             }
-            (None, None) => Ok(app),
+            (None, None) => Ok(with_primary(app)),
         }
     }
 }
@@ -291,8 +292,10 @@ pub(super) async fn deploy(
         let planned = api.store.change(move |change| {
             preconditions.check(|| entity_tag(change, &org, &app))?;
             let compiled = options.of(change, &context, &org, compiled)?;
+            let changes = plan_changes(change, &context, &org, &compiled)?;
+            warnings.extend(host_names::warnings(&changes));
             let plan = Plan {
-                changes: plan_changes(change, &context, &org, &compiled)?,
+                changes,
                 limits: protection::limit_bounds(&world, &compiled),
                 unprotected: protection::unprotected(&compiled, &context.zone),
                 warnings,
@@ -325,6 +328,7 @@ pub(super) async fn deploy(
             return Err(Problem::conflict("not-a-preview", "Not a preview", what));
         }
         let planned = plan_changes(change, &context, &caller.org, &compiled)?;
+        warnings.extend(host_names::warnings(&planned));
         // A preview's data is disposable.
         if !options.leave_data && !is_preview {
             volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;

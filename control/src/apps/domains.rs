@@ -1,7 +1,7 @@
 //! Domains of an app: those in the platform's zone, which come with its services, and the organization's custom ones.
 
 use super::domain_ownership::{forget, is_claimed, of_app};
-use super::{Context, records, routes};
+use super::{Context, host_names, records, routes};
 use crate::apps::quotas::{self, OverQuota};
 use crate::domains::certificates::upload::UploadedCertificate;
 use crate::state::caller::Caller;
@@ -258,7 +258,11 @@ fn serving(
         Some(name) => public.iter().find(|service| service.cluster.service == *name),
         None => match public.as_slice() {
             [only] => Some(only),
-            several => several.iter().find(|service| service.cluster.service.as_str() == "web"),
+            several => {
+                let named = |name: &str| several.iter().find(|one| one.cluster.service.as_str() == name);
+                let marked = host_names::wanted_primary(change, org, app).filter(|(_, spec)| spec.primary);
+                marked.and_then(|(name, _)| named(name.as_str())).or_else(|| named("web"))
+            }
         },
     };
     if let Some(service) = found {

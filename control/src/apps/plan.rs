@@ -11,10 +11,10 @@ use super::pending::free;
 use super::pending::gives_way;
 use super::rejection::DeployRejection;
 use super::validate::all_faults;
-use super::{Context, generated_secrets, guards, records};
+use super::{Context, generated_secrets, guards, host_names};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Domain, Service};
+use crate::state::store::objects::{App, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::{OrgName, RegionName, Scale, ServiceSpec};
 use std::collections::BTreeMap;
@@ -68,11 +68,7 @@ pub(crate) fn plan_changes(
     for name in before.into_iter().filter_map(|(name, (_, spec))| spec.map(|_| name)) {
         plan.push(planned("remove", "service", name.to_string(), String::new()));
     }
-    for (name, domain) in records::domain_of(app, &request.services, &context.zone) {
-        if change.get::<Domain>(&format!("{org}/{domain}")).is_none() {
-            plan.push(planned("create", "domain", domain, format!("for service {name}")));
-        }
-    }
+    plan.extend(host_names::changes(change, &context.zone, org, request));
     let before = gives_way.and_then(|deploy| deploy.hosts_before);
     let hosts = before.or_else(|| stored.map(|stored| stored.hosts)).unwrap_or_default();
     for hosts::HostChange { action, name, detail } in hosts::changes(&hosts, &request.hosts) {

@@ -4,7 +4,7 @@ pub(crate) mod secrets;
 
 use super::Context;
 use super::fault::Fault;
-use super::records::domain_of;
+use super::host_names::domain_of;
 use super::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;

@@ -9,51 +9,16 @@ pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
 pub(crate) use placements::{displace, displace_job, drain, drain_job, place, place_job, republish};
 
+use super::host_names::{self, HostNames};
 use super::{Context, edge_secrets, routes};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
-use crate::state::store::objects::{App, Deploy, Domain, Revision, Service};
+use crate::state::store::objects::{App, Deploy, DeployState, Domain, Revision, Service};
 use crate::state::store::{Change, StoreError};
-use atoll_model::{AppName, ClusterName, Kind, NodeName, OrgName, RegionName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, Kind, NodeName, OrgName, RegionName};
 use atoll_wire::record::Denial;
 use clusters::{cluster, is_open, region_cluster};
 use hosts::{OfRoutes, certificate, certificate_wish, forget_virtual_hosts, virtual_hosts};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The host name of each public service: `<app>.<zone>` for the one named `web`, or the only one;
-/// `<service>--<app>.<zone>` for others.
-#[must_use]
-pub(crate) fn domain_of(
-    app: &AppName,
-    services: &BTreeMap<ServiceName, ServiceSpec>,
-    zone: &str,
-) -> BTreeMap<ServiceName, String> {
-    let public: BTreeSet<&ServiceName> =
-        services.iter().filter(|(_, spec)| spec.public).map(|(name, _)| name).collect();
-    let only = public.len() == 1;
-    public
-        .into_iter()
-        .map(|name| {
-            let main = only || name.as_str() == "web";
-            let domain = if main { format!("{app}.{zone}") } else { format!("{name}--{app}.{zone}") };
-            (name.clone(), domain)
-        })
-        .collect()
-}
-
-/// The host names that the app's services currently have in the platform's zone.
-#[must_use]
-pub(crate) fn domains_now(
-    change: &Change<'_>,
-    context: &Context,
-    org: &OrgName,
-    app: &AppName,
-) -> BTreeMap<ServiceName, String> {
-    let services = change.list::<Service>(&format!("{org}/{app}/"));
-    let specs = services
-        .iter()
-        .filter_map(|service| Some((service.cluster.service.clone(), target_of(change, service)?.spec)));
-    domain_of(app, &specs.collect(), &context.zone)
-}
+use std::collections::BTreeMap;
 
 /// The version of an app's desired state in each scope that holds a part of it. A node that joins a scope receives all
 /// of that scope and nothing of the others.
@@ -93,10 +58,12 @@ pub(crate) fn publish(
             }
         }
     }
-    let names = domain_of(app, &specs, &context.zone);
+    let names = HostNames::served(change, &context.zone, (org, app), deploy.as_ref(), &specs);
     undone_rules::prune(change, org, app)?;
     let hosts = routes::hosts_of(change, org, app);
-    let (published, reached) = (hosts.published(), hosts.reached());
+    let (published, mut reached) = (hosts.published(), hosts.reached());
+    let serving = deploy.as_ref().filter(|deploy| deploy.state == DeployState::Serving);
+    reached.extend(serving.and_then(|deploy| host_names::former_primary(change, deploy)));
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;
     let mut present = super::domain_ownership::of_app(change, org, app);
     for domain in &mut present {
@@ -117,43 +84,41 @@ pub(crate) fn publish(
         routes::keep_selected(change, &hosts, service, context.now_ms)?;
     }
     for (service, revision) in &services {
-        let is_public = is_open(&revision.spec, reached.contains(&service.cluster.service));
+        let name = &service.cluster.service;
+        let has_name = names.of(name).next().is_some();
+        let is_public = is_open(&revision.spec, has_name || reached.contains(name));
         newest = newest.max(cluster(change, &context.zone, service, revision, is_public));
         for (region, version) in region_cluster(change, context, service, Some((revision, is_public))) {
             let of_region = regions.entry(region).or_insert(version);
             *of_region = version.max(*of_region);
         }
-        let of_platform = names.get(&service.cluster.service);
         let is_its = |other: &&Domain| other.own && other.is_routed() && other.cluster == service.cluster;
         // A service that only routes publish has its own domains for them, and no default address.
-        let has_hosts = (revision.spec.public || published.contains(&service.cluster.service))
-            && revision.spec.protocol.is_http();
+        let has_hosts = (has_name || published.contains(name)) && revision.spec.protocol.is_http();
         let own = claimed.iter().filter(|_| has_hosts).filter(is_its);
-        let domains: Vec<String> =
-            of_platform.into_iter().chain(own.map(|own| &own.domain)).cloned().collect();
+        let domains: Vec<String> = names.of(name).chain(own.map(|own| &own.domain)).cloned().collect();
         // A public service may run already, because a release or scrub command calls it.
         if domains.is_empty() || is_unscrubbed {
             forget_virtual_hosts(change, service, 0);
         } else {
             let subsets = routes::subsets(change, &hosts, org, app);
             let of_routes = OfRoutes { hosts: &hosts, subsets: &subsets, cookie_key: &cookie_key };
-            newest = newest.max(virtual_hosts(change, service, domains, of_platform.is_some(), &of_routes));
+            newest = newest.max(virtual_hosts(change, service, domains, has_name, &of_routes));
         }
-        if let Some(domain) = of_platform {
+        for domain in names.of(name) {
             newest = newest.max(certificate(change, context, service, domain, &hosts.now)?);
         }
     }
     for domain in claimed.iter().filter(|domain| domain.own) {
         // A custom domain stays with the app while no service answers for it.
         let service = &domain.cluster.service;
-        let is_served = names.contains_key(service) || published.contains(service);
+        let is_served = names.of(service).next().is_some() || published.contains(service);
         match is_served && domain.has_certificate() {
             true => newest = newest.max(certificate_version(change, domain)),
             false => change.undesire(Kind::CERTIFICATE, "", &domain.domain),
         }
     }
-    let kept: BTreeSet<&String> = names.values().collect();
-    for domain in present.iter().filter(|domain| !domain.own && !kept.contains(&domain.domain)) {
+    for domain in present.iter().filter(|domain| !domain.own && !names.contains(&domain.domain)) {
         super::domain_ownership::retire(change, domain)?;
     }
     unused.iter().for_each(|key| change.undesire(Kind::EDGE_SECRET, "", key));
@@ -172,7 +137,7 @@ pub(crate) fn review_undone_rules(
     Ok(())
 }
 
-fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
+pub(super) fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
     let stored = change.get::<App>(AppKey(org, app))?;
     change.get::<Deploy>(DeployKey(org, &stored.deploy))
 }
@@ -201,42 +166,9 @@ mod tests {
     use super::*;
     use crate::state::store::objects::{Placement, PlacementState};
     use crate::testing::{Platform, shop};
-    use atoll_model::Protocol;
     use atoll_wire::record;
     use http::Method;
     use serde_json::{Value, json};
-
-    fn names(list: &[(&str, bool)]) -> BTreeMap<String, String> {
-        let services = list
-            .iter()
-            .map(|(name, public)| {
-                let spec = ServiceSpec {
-                    run: vec!["x".into()],
-                    working_dir: "/".into(),
-                    env: BTreeMap::new(),
-                    labels: BTreeMap::new(),
-                    protocol: Protocol::Http,
-                    public: *public,
-                    drain_ms: 0,
-                    checks: Vec::new(),
-                    regions: BTreeMap::new(),
-                    ..ServiceSpec::default()
-                };
-                (name.parse().unwrap(), spec)
-            })
-            .collect();
-        let domains = domain_of(&"shop".parse().unwrap(), &services, "localhost");
-        domains.into_iter().map(|(name, domain)| (name.to_string(), domain)).collect()
-    }
-
-    #[test]
-    fn the_main_service_has_the_apps_name() {
-        assert_eq!(names(&[("api", true), ("db", false)])["api"], "shop.localhost");
-        let two = names(&[("web", true), ("api", true)]);
-        assert_eq!((two["web"].as_str(), two["api"].as_str()), ("shop.localhost", "api--shop.localhost"));
-        let no_web = names(&[("one", true), ("two", true)]);
-        assert_eq!(no_web["one"], "one--shop.localhost");
-    }
 
     /// The records of a kind by scope and key, as the store has them.
     fn desired<T: atoll_wire::Message + Default>(platform: &Platform, kind: Kind) -> BTreeMap<String, T> {

@@ -4,7 +4,7 @@ use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::plan::PlannedChange;
 use super::rejection::DeployRejection;
-use super::{Context, object_id, previous_secrets, records, recovery, suspension};
+use super::{Context, host_names, object_id, previous_secrets, records, recovery, suspension};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{
@@ -108,7 +108,7 @@ pub(super) fn begin(
     let deploy = start_commands(change, context, caller, deploy, commands)?;
     let unchanged = revisions.keys().filter(|name| deploy.leaves_alone(name)).cloned().collect();
     records::publish(change, context, &caller.org, app)?;
-    let domains = records::domains_now(change, context, &caller.org, app).into_values().collect();
+    let domains = host_names::wanted_domains(change, &context.zone, &caller.org, app).into_values().collect();
     let version = change.revision();
     Ok(StartedDeploy {
         deploy: deploy.id,

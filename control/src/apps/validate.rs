@@ -17,7 +17,7 @@ use super::Context;
 use super::fault::Fault;
 use super::record_size::{RECORD_BYTES_MAX, placement_bytes, policy_bytes};
 use crate::apps::effect::standing;
-use crate::apps::records::domain_of;
+use crate::apps::host_names::domain_of;
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::app::{CompiledApp, INSTANCES_MAX, LABEL_BYTES_MAX, SERVICES_MAX, SPEC_BYTES_MAX};
@@ -50,6 +50,13 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
                 "its host name `{domain}` has a label of more than {LABEL_BYTES_MAX} characters: shorten a name"
             );
             faults.add(format!("services.{name}"), message);
+        }
+    }
+    for (position, (name, spec)) in app.services.iter().filter(|(_, spec)| spec.primary).enumerate() {
+        if position > 0 {
+            faults.add(format!("services.{name}.primary"), "only one service of an app can be primary");
+        } else if !spec.public {
+            faults.add(format!("services.{name}.primary"), "a primary service needs `public = true`");
         }
     }
     if let Some(name) = super::start_order::in_cycle(app) {

@@ -177,6 +177,7 @@ pub(super) fn read(
         port: fixed_port,
         ports: ports::read(table, problems),
         public: public?,
+        primary: table.boolean("primary", problems).unwrap_or_default(),
         drain_ms: drain_ms?,
         stop_timeout_ms,
         restart: read_restart(table, problems),

@@ -38,21 +38,33 @@ pub struct CompiledApp {
 }
 
 impl CompiledApp {
-    /// The first label of each public service's host name in the platform's zone: the app's name for `web` or the only
-    /// public service, `<service>--<app>` for others.
+    /// See [`host_labels`].
     #[must_use]
     pub fn host_labels(&self) -> BTreeMap<ServiceName, String> {
-        let public: Vec<&ServiceName> =
-            self.services.iter().filter(|(_, spec)| spec.public).map(|(name, _)| name).collect();
-        let label = |name: &ServiceName| {
-            if name.as_str() == "web" || public.len() == 1 {
-                self.app.to_string()
-            } else {
-                joined_label(&self.app, name)
-            }
-        };
-        public.iter().map(|name| ((*name).clone(), label(name))).collect()
+        host_labels(&self.app, &self.services)
     }
+}
+
+/// The public service that has the app's own host name: the one marked `primary`, or else `web`, or else the only one.
+#[must_use]
+pub fn primary_service(services: &BTreeMap<ServiceName, ServiceSpec>) -> Option<&ServiceName> {
+    let public = || services.iter().filter(|(_, spec)| spec.public);
+    let marked = public().find(|(_, spec)| spec.primary);
+    let named = || public().find(|(name, _)| name.as_str() == "web");
+    let only = || public().next().filter(|_| public().count() == 1);
+    marked.or_else(named).or_else(only).map(|(name, _)| name)
+}
+
+/// The first label of each public service's host name in the platform's zone: the app's name for the
+/// [primary service](primary_service), `<service>--<app>` for others.
+#[must_use]
+pub fn host_labels(
+    app: &AppName,
+    services: &BTreeMap<ServiceName, ServiceSpec>,
+) -> BTreeMap<ServiceName, String> {
+    let primary = primary_service(services);
+    let label = |name| if Some(name) == primary { app.to_string() } else { joined_label(app, name) };
+    services.iter().filter(|(_, spec)| spec.public).map(|(name, _)| (name.clone(), label(name))).collect()
 }
 
 /// The host name's label for a public service that does not get the app's own name.

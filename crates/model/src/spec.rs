@@ -203,6 +203,9 @@ pub struct ServiceSpec {
     pub ports: BTreeMap<PortName, NamedPort>,
     /// Whether the edges serve it to the internet.
     pub public: bool,
+    /// Whether it has the app's own host name, whatever other services are public.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub primary: bool,
     /// How long a replaced instance may finish its open requests, ms.
     pub drain_ms: u64,
     /// Time between SIGTERM and SIGKILL, ms. Default: the host's default.

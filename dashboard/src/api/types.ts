@@ -2926,6 +2926,8 @@ export type ServiceSpec = {
   port?: number | null;
   /** Further ports, by their names. */
   ports?: Record<string, NamedPort>;
+  /** Whether it has the app's own host name, whatever other services are public. */
+  primary?: boolean;
   /** SHA-256 of the files in `working_dir` that `run` names, in hex. Without a bundle, it shows that the program has changed. */
   program?: string | null;
   /** The protocol that instances speak. */

@@ -3,7 +3,7 @@
 use super::cache::{EdgeAnswer, ask, either};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
-use crate::apps::records::domain_of;
+use crate::apps::host_names::domain_of;
 use crate::apps::rejection::DeployRejection;
 use crate::state::caller::Caller;
 use crate::state::store::objects::App;

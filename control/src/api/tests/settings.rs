@@ -94,7 +94,7 @@ fn is_read(field: &str, spec: &ServiceSpec) -> bool {
     match field.split('.').collect::<Vec<_>>().as_slice() {
         ["regions" | "protocol" | "labels" | "telemetry" | "schedule", ..] => true,
         ["endpoints" | "catalogs" | "endpoint_tls", ..] => is_external,
-        ["public" | "allow" | "listeners" | "traffic", ..] => has_requests,
+        ["public" | "primary" | "allow" | "listeners" | "traffic", ..] => has_requests,
         ["limits", "concurrency", "auto"] => spec.protocol.is_http() && !is_external,
         ["limits", "hold_ms"] | ["sleep_after_ms"] => has_requests && !is_external,
         ["limits", "concurrency" | "connect_ms" | "idle_ms", ..] | ["balance", ..] => has_requests,
@@ -241,7 +241,7 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
         }
         let first = accept(change, &context, &caller, &old, Default::default()).map_err(refused)?;
         crate::apps::promote(change, &context, &org, &first.deploy)?;
-        crate::apps::finish(change, context.now_ms, &org, &first.deploy)?;
+        crate::apps::finish(change, &context, &org, &first.deploy)?;
         let hosts = |change: &crate::state::store::Change<'_>| {
             let keys = change.desired_keys(atoll_model::Kind::VIRTUAL_HOST, "", "");
             let read = |key: &String| {

@@ -1,7 +1,8 @@
 //! The records of placements: they tell a host what to run.
 
-use super::{domains_now, target_of};
+use super::target_of;
 use crate::apps::Context;
+use crate::apps::host_names::wanted_domains;
 use crate::config::https_url;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
@@ -85,7 +86,7 @@ fn add_url(change: &Change<'_>, context: &Context, placement: &Placement, body: 
     const VARIABLE: &str = "ATOLL_URL";
     let Some(spec) = body.spec.as_mut().filter(|spec| !spec.secrets.contains_key(VARIABLE)) else { return };
     let ClusterName { org, app, service } = &placement.cluster;
-    let own = spec.public.then(|| domains_now(change, context, org, app).remove(service)).flatten();
+    let own = spec.public.then(|| wanted_domains(change, &context.zone, org, app).remove(service)).flatten();
     let domain = own.unwrap_or_else(|| format!("{app}.{}", context.zone));
     spec.env.entry(VARIABLE.to_owned()).or_insert_with(|| https_url(&domain, context.https_port));
 }

@@ -2,7 +2,7 @@
 
 use super::Faults;
 use crate::apps::fault::Fault;
-use crate::apps::records::domain_of;
+use crate::apps::host_names::domain_of;
 use crate::apps::{Context, routes};
 use crate::domains::certificates::client_ca::check_client_ca;
 use crate::domains::certificates::upload::own_domain;

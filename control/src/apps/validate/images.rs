@@ -51,6 +51,7 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
             site: spec.site,
             bundle: spec.bundle.clone(),
             public: spec.public,
+            primary: spec.primary,
             ..ServiceSpec::default()
         };
         if *spec != (ServiceSpec { protocol: Protocol::Http, ..bare }) || spec.bundle.is_none() {

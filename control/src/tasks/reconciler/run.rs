@@ -520,7 +520,7 @@ pub(super) fn apply(
                 apps::warn(change, &org, &deploy, warnings)?;
                 apps::promote(change, context, &org, &deploy)?;
             }
-            Step::Finish(org, deploy) => apps::finish(change, context.now_ms, &org, &deploy)?,
+            Step::Finish(org, deploy) => apps::finish(change, context, &org, &deploy)?,
             Step::Fail(org, deploy, cause, output) => {
                 apps::fail(change, context, &org, &deploy, cause, output)?;
             }

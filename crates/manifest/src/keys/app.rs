@@ -44,8 +44,8 @@ pub(crate) const ROOT: KeyTable = key_table! {
     "service" {
         example: "[service.NAME]",
         default: "required",
-        text: "A program. The public service named `web`, or the only public service, is served at `<app>.<zone>`; \
-            others at `<service>--<app>.<zone>`",
+        text: "A program. The [primary](../guides/apps/deploys.md#addresses) public service is served at \
+            `<app>.<zone>`; others at `<service>--<app>.<zone>`",
     }
     "allow" {
         example: "[[allow]]",

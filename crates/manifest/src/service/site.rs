@@ -8,7 +8,7 @@ use atoll_model::{Protocol, ServiceSpec};
 
 const OWN_KEYS: [&str; 2] = ["spa", "keep_assets"];
 /// The keys of other services that apply to it too.
-const SHARED_KEYS: [&str; 3] = ["static", "public", "build"];
+const SHARED_KEYS: [&str; 4] = ["static", "public", "primary", "build"];
 
 pub(crate) fn is_static(service: &Section<'_, '_>) -> bool {
     service.get("static").is_some()
@@ -49,7 +49,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Se
         let what = "a static site is built in the sandbox: give `install` or `command`, and no `image`";
         problems.add(at, &service.path_of("build"), what);
     }
-    let [public, spa] = ["public", "spa"]
+    let [public, primary, spa] = ["public", "primary", "spa"]
         .map(|key| service.get(key).and_then(|_| service.boolean(key, problems)) == Some(true));
     let keep_assets_ms = service
         .get("keep_assets")
@@ -57,6 +57,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Se
     ServiceSpec {
         site: Some(StaticSite { spa, keep_assets_ms }),
         public,
+        primary,
         protocol: Protocol::Http,
         ..ServiceSpec::default()
     }

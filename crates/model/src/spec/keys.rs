@@ -154,6 +154,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "Whether edges serve it",
         adjusts: fields!(public),
     }
+    "primary" {
+        example: "primary = true",
+        default: "[`web`, or the only public service](../guides/apps/deploys.md#addresses)",
+        text: "With `public`: it is served at `<app>.<zone>`",
+        adjusts: fields!(primary),
+    }
     "protocol" {
         example: r#"protocol = "grpc""#,
         default: r#"`"http"`"#,

@@ -29,6 +29,37 @@ fn requests_do_not_notice() {
     report.expect_no_failure_without_head("kill -9 of a host");
 }
 
+#[test]
+fn the_address_passes_to_another_service_without_a_failed_request() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let service = |name: &str, is_public: bool| {
+        format!(
+            "[service.{name}]\nrun = ['$SHOP', 'web', '--listen', '127.0.0.1:$PORT']\npublic = {is_public}\n\
+             drain = '1s'\nmin_healthy_time = '1s'\ncheck = [{{ kind = 'http', path = '/healthz', every = '200ms' }}]\n"
+        )
+    };
+    let folder = |services: &[String]| {
+        platform.manifest(
+            "shop",
+            &format!("manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n{}", services.concat()),
+        )
+    };
+    platform.deploy(&folder(&[service("front", true)]));
+    let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);
+    let broken = folder(&[service("front", false), service("proxy", true).replace("'web'", "'none'")]);
+    assert_eq!(platform.atoll().run_in(&broken, &["deploy"]).code, 3, "it is rolled back");
+    for services in [
+        &[service("front", true), service("admin", true)][..],
+        &[service("front", false), service("admin", false), service("proxy", true)],
+        &[service("front", false), service("admin", false), service("web", true)],
+    ] {
+        platform.deploy(&folder(services));
+        load.wait_for_more(u64::from(PER_SECOND));
+    }
+    load.stop().expect_no_failure("changes of the public service");
+}
+
 /// Load before, during and after `work`; then the platform is whole again.
 fn under_load(platform: &Platform, work: impl FnOnce()) -> LoadReport {
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);

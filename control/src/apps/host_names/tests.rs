@@ -1,0 +1,130 @@
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use crate::state::store::objects::Placement;
+use crate::testing::{Platform, healthy, shop};
+use atoll_model::Kind;
+use atoll_wire::{Message, record};
+use http::Method;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// An app whose services are public unless their names begin with `-`.
+fn app(services: &[&str], has_identity: bool) -> Value {
+    let mut app = shop(&[("fra", 1)]);
+    let web = app["services"].as_object_mut().unwrap().remove("web").unwrap();
+    for name in services {
+        let mut spec = web.clone();
+        (spec["public"], spec["network_identity"]) = (json!(!name.starts_with('-')), json!(has_identity));
+        spec["min_healthy_ms"] = json!(0);
+        app["services"][name.trim_start_matches('-')] = spec;
+    }
+    app
+}
+
+async fn send(platform: &Platform, query: &str, app: Value) -> Value {
+    let (status, answer) = platform.call(Method::PUT, &format!("/v1/apps/shop?{query}"), None, app).await;
+    assert!(status < 300, "{answer}");
+    answer
+}
+
+async fn deploy(platform: &Platform, query: &str, app: Value) -> Value {
+    let answer = send(platform, query, app).await;
+    assert_eq!(platform.ended(&answer).await, "done");
+    answer
+}
+
+/// Each domain with the service that edges can reach for it.
+fn served(platform: &Platform) -> Vec<String> {
+    let desired = platform.store.desired();
+    let bodies =
+        |kind: Kind| desired.iter().filter(move |one| one.kind == kind).filter_map(|one| one.body.as_deref());
+    let clusters = Vec::from_iter(bodies(Kind::CLUSTER).map(|body| record::Cluster::decode(body).unwrap()));
+    let mut all = Vec::new();
+    for host in bodies(Kind::VIRTUAL_HOST).map(|body| record::VirtualHost::decode(body).unwrap()) {
+        let cluster = &host.routes[0].cluster;
+        assert!(clusters.iter().any(|one| one.name == *cluster && one.public), "{cluster} is closed");
+        all.extend(
+            host.domains.iter().map(|domain| format!("{domain} {}", cluster.rsplit('/').next().unwrap())),
+        );
+    }
+    all.sort();
+    all
+}
+
+#[tokio::test]
+async fn a_further_public_service_leaves_the_address_where_it_is() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["front"], true)).await;
+    for query in ["service=admin", "", "service=front"] {
+        deploy(&platform, query, app(&["admin", "front"], true)).await;
+        assert_eq!(served(&platform), ["admin--shop.localhost admin", "shop.localhost front"], "{query}");
+    }
+    let mut chosen = app(&["admin", "front", "web"], true);
+    chosen["services"]["admin"]["primary"] = json!(true);
+    deploy(&platform, "", chosen.clone()).await;
+    assert_eq!(
+        served(&platform),
+        ["front--shop.localhost front", "shop.localhost admin", "web--shop.localhost web"]
+    );
+    chosen["services"]["web"]["primary"] = json!(true);
+    assert_eq!(platform.call(Method::PUT, "/v1/apps/shop", None, chosen).await.0, 422);
+}
+
+#[tokio::test]
+async fn with_manifest_1_the_loss_of_the_address_is_a_warning() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["front"], false)).await;
+    let plan = send(&platform, "dry_run=true", app(&["admin", "front"], false)).await;
+    let answer = deploy(&platform, "", app(&["admin", "front"], false)).await;
+    for warnings in [&plan["warnings"], &answer["warnings"]].map(Value::to_string) {
+        assert!(
+            warnings.contains("shop.localhost stops answering") && warnings.contains("primary"),
+            "{warnings}"
+        );
+    }
+    assert_eq!(served(&platform), ["admin--shop.localhost admin", "front--shop.localhost front"]);
+}
+
+#[tokio::test]
+async fn domains_pass_to_a_successor_only_once_it_is_healthy() {
+    for services in [&["-front", "proxy"][..], &["proxy"], &["-front", "web"]] {
+        let (platform, is_ready) = (Platform::start().await, Arc::new(AtomicBool::new(false)));
+        let gate = Arc::clone(&is_ready);
+        platform.reconcile(move |placement: &Placement| {
+            let is_healthy = placement.cluster.service.as_str() == "front" || gate.load(Ordering::Relaxed);
+            if is_healthy { healthy(placement) } else { record::Instance::default() }
+        });
+        deploy(&platform, "", app(&["front"], true)).await;
+        let key = rcgen::generate_simple_self_signed(["www.example.com".to_owned()]).unwrap();
+        let domain = json!({ "app": "shop", "certificate_pem": key.cert.pem(), "key_pem": key.signing_key.serialize_pem() });
+        assert_eq!(platform.call(Method::PUT, "/v1/domains/www.example.com", None, domain).await.0, 201);
+        let answer = send(&platform, "confirm=1", app(services, true)).await;
+        assert_eq!(served(&platform), ["shop.localhost front", "www.example.com front"], "{services:?}");
+        assert!(!answer["warnings"].to_string().contains("stops answering"), "{answer}");
+        is_ready.store(true, Ordering::Relaxed);
+        assert_eq!(platform.ended(&answer).await, "done");
+        let successor = services.last().unwrap();
+        let clusters = platform.store.desired().into_iter().filter(|one| one.kind == Kind::CLUSTER);
+        let clusters = clusters.map(|one| record::Cluster::decode(one.body.as_deref().unwrap()).unwrap());
+        assert_eq!(clusters.filter(|cluster| cluster.public).count(), 1, "the previous service is closed");
+        assert_eq!(
+            served(&platform),
+            [format!("shop.localhost {successor}"), format!("www.example.com {successor}")]
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_service_without_a_successor_turns_private_at_once() {
+    let platform = Platform::start().await;
+    platform.reconcile(|placement: &Placement| match placement.cluster.service.as_str() {
+        "front" => healthy(placement),
+        _ => record::Instance::default(),
+    });
+    deploy(&platform, "", app(&["front"], true)).await;
+    send(&platform, "", app(&["-front", "-worker"], true)).await;
+    assert!(served(&platform).is_empty());
+}
