@@ -21,7 +21,7 @@ pub(crate) struct AddArgs {
     /// Give the URL only to this service; can be repeated [default: all but other databases]
     #[arg(long = "for", value_name = "SERVICE")]
     pub clients: Vec<ServiceName>,
-    /// How it runs [default: `image`, or `host` if no host of the region has a container engine]
+    /// How it runs [default: `image`; without a container engine `provided`, or `host` with `manifest = 1`]
     #[arg(long, value_enum)]
     pub runtime: Option<DatabaseRuntime>,
     /// Use this image in place of the official one, on which it must be based
@@ -46,6 +46,8 @@ pub(crate) enum Database {
 pub(crate) enum DatabaseRuntime {
     /// In a container
     Image,
+    /// With programs that the platform gets from conda-forge
+    Provided,
     /// With the programs that are installed on the hosts
     Host,
 }

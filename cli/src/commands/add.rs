@@ -32,9 +32,9 @@ pub(super) async fn run(args: AddArgs, global: &Global) -> Outcome {
 
 /// Adds the database to the manifest, and says so. Returns its service's name, and a summary for `-o json`.
 pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName, Value)> {
-    if args.image.is_some() && args.runtime == Some(DatabaseRuntime::Host) {
+    if args.image.is_some() && args.runtime.is_some_and(|runtime| runtime != DatabaseRuntime::Image) {
         return Err(
-            Failure::usage("`--runtime host` uses no image").fix("leave out `--image` or `--runtime`")
+            Failure::usage("that `--runtime` uses no image").fix("leave out `--image` or `--runtime`")
         );
     }
     let manifest = parse_manifest(&args.file)?;
@@ -46,13 +46,16 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     let region = region.ok_or_else(|| Failure::usage("which region?").fix("choose one with --region"))?;
     let hosts = hosts_of(&region, global).await;
     let lacks_engine = hosts.as_ref().is_some_and(|hosts| hosts.lacks_container_engine);
-    let image = match args.runtime {
-        Some(DatabaseRuntime::Host) => None,
-        None if lacks_engine && args.image.is_none() => None,
-        _ => Some(args.image.clone().unwrap_or_else(|| args.database.image().to_owned())),
-    };
+    let runtime = args.runtime.unwrap_or(match lacks_engine && args.image.is_none() {
+        false => DatabaseRuntime::Image,
+        true if manifest.version > 1 => DatabaseRuntime::Provided,
+        // COMPAT(3a0bc0ae): such a platform may have the programs, and no access to conda-forge.
+        true => DatabaseRuntime::Host,
+    });
+    let image = (runtime == DatabaseRuntime::Image)
+        .then(|| args.image.clone().unwrap_or_else(|| args.database.image().to_owned()));
     let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
-    let service = DatabaseService { database: args.database, name, region, image };
+    let service = DatabaseService { database: args.database, name, region, runtime, image };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
     let clients = clients(&manifest, &args.clients)?;
     check_names(&manifest, &service, variable, &clients)?;
@@ -158,10 +161,11 @@ pub(super) fn replace(file: &Path, text: &str) -> std::io::Result<()> {
 
 fn report(manifest: &Manifest, service: &DatabaseService, variable: &str, clients: &[ServiceName]) {
     let DatabaseService { name, region, .. } = service;
-    let source = service
-        .image
-        .as_ref()
-        .map_or_else(|| "the hosts' own programs".to_owned(), |image| format!("the image {image}"));
+    let source = match &service.image {
+        Some(image) => format!("the image {image}"),
+        None if service.runtime == DatabaseRuntime::Provided => "programs from conda-forge".to_owned(),
+        None => "the hosts' own programs".to_owned(),
+    };
     out::note(&format!("added `{name}` to {}: it runs in {region}, with {source}", manifest.file));
     match clients.iter().map(ServiceName::as_str).collect::<Vec<_>>().join(", ").as_str() {
         "" => out::note(&format!("its URL is {}", service.url())),
@@ -174,6 +178,7 @@ fn note_hosts(service: &DatabaseService, hosts: Option<&RegionReady>, is_detecte
     let region = &service.region;
     let lacks_engine = hosts.is_some_and(|hosts| hosts.lacks_container_engine);
     match &service.image {
+        None if service.runtime == DatabaseRuntime::Provided => {}
         None => {
             let why = if is_detected {
                 format!("no host in {region} has a container engine, so ")
@@ -181,13 +186,13 @@ fn note_hosts(service: &DatabaseService, hosts: Option<&RegionReady>, is_detecte
                 String::new()
             };
             out::note(&format!(
-                "note: {why}each host there needs `apt-get install {}`",
+                "note: {why}each host there needs `apt-get install {}`; `--runtime provided` needs nothing",
                 service.database.package()
             ));
         }
         Some(_) if lacks_engine => out::note(&format!("warning: no host in {region} has a container engine")),
         Some(_) if hosts.is_none() && is_detected => out::note(&format!(
-            "note: no platform said whether the hosts in {region} have a container engine; without one, use `--runtime host`"
+            "note: no platform said whether the hosts in {region} have a container engine; without one, use `--runtime provided`"
         )),
         Some(_) => {}
     }

@@ -49,6 +49,8 @@ pub struct Build {
     pub path: Vec<String>,
     /// The base image in which the commands run. Default: they run in the sandbox.
     pub image: Option<String>,
+    /// Whether the service has `files = []`: it gets its runtimes and packages, and none of the app's files.
+    pub omits_source: bool,
 }
 
 impl Build {
@@ -104,9 +106,16 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
     if !service.is_absent_or_table("build") {
         return service.string("build", problems).map(|(context, _)| Build { context, ..Build::default() });
     }
+    let has_no_files =
+        service.get("files").and_then(|files| files.get_ref().as_array()).is_some_and(|all| all.is_empty());
     let table = service.table("build", problems)?;
     table.check_keys(keys::service::BUILD.names, problems);
     check_combination(&table, problems);
+    for key in ["context", "install_files"].into_iter().filter(|_| has_no_files) {
+        if let Some(at) = table.span_of(key) {
+            problems.add(at, &table.path_of(key), "with `files = []`, the build has no source");
+        }
+    }
     let [context, dockerfile, target, install, command, image] =
         ["context", "dockerfile", "target", "install", "command", "image"].map(|key| {
             let (text, at) = table.string(key, problems)?;
@@ -131,6 +140,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
         command,
         path: read_paths(&table, "path", problems),
         image,
+        omits_source: has_no_files && !makes_image(service),
     })
 }
 
@@ -293,6 +303,8 @@ mod tests {
             (r#"{ command = "a", install_files = ["b"] }"#, "belongs to `install`"),
             (r#"{ command = "a", path = ["../b"] }"#, "inside the context"),
             (r#"{ command = "a", path = ["/b"] }"#, "inside the context"),
+            ("{ packages = ['a'], context = 'b' }\nfiles = []", "the build has no source"),
+            ("{ packages = ['a'] }\nfiles = ['b']", "its files are the result of `build`"),
         ] {
             let found = build(value).unwrap_err();
             assert!(found.contains(error), "{value}: {found}");

@@ -217,7 +217,8 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             variable_positions.extend(env::positions(&table, problems));
             let is_container = image::is_container(&table);
             let is_built = table.get("build").is_some();
-            if let Some(at) = table.span_of("files").filter(|_| is_container || is_built) {
+            let has_source = is_built && !builds.get(&name).is_some_and(|build: &Build| build.omits_source);
+            if let Some(at) = table.span_of("files").filter(|_| is_container || has_source) {
                 let what = match is_container {
                     true => "the files of a container are in its image; `mount` adds others",
                     false => "its files are the result of `build`; `.atollignore` leaves files out",

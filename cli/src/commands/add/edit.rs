@@ -111,6 +111,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::args::Database;
+    use crate::args::DatabaseRuntime::{self, Host, Image, Provided};
     use std::path::Path;
 
     const BEFORE: &str = r#"# The shop.
@@ -149,10 +150,10 @@ run = ["./bare"]
 # The end.
 "#;
 
-    fn added(text: &str, database: Database, image: Option<&str>) -> String {
+    fn added(text: &str, database: Database, runtime: DatabaseRuntime, image: Option<&str>) -> String {
         let text = ManifestText::parse(text).unwrap();
         let (name, region) = ("db".parse().unwrap(), text.first_region().unwrap());
-        let service = DatabaseService { database, name, region, image: image.map(str::to_owned) };
+        let service = DatabaseService { database, name, region, runtime, image: image.map(str::to_owned) };
         text.with_database(
             &service,
             "URL",
@@ -172,16 +173,18 @@ run = ["./bare"]
             .replace("env.A = \"1\"\n", &format!("env.A = \"1\"\nenv.{url}\ncalls = [\"db\"]\n"))
             .replace("[\"./bare\"]\n", &format!("[\"./bare\"]\ncalls = [\"db\"]\nenv = {{ {url} }}\n"));
         let own_part = |text: String| text.split_once("# PostgreSQL").unwrap().0.to_owned();
-        assert_eq!(own_part(added(BEFORE, Database::Postgres, None)), format!("{expected}\n"));
-        let windows = added(&BEFORE.replace('\n', "\r\n"), Database::Postgres, None);
+        assert_eq!(own_part(added(BEFORE, Database::Postgres, Host, None)), format!("{expected}\n"));
+        let windows = added(&BEFORE.replace('\n', "\r\n"), Database::Postgres, Host, None);
         assert_eq!(own_part(windows), format!("{expected}\n").replace('\n', "\r\n"));
     }
 
     #[test]
     fn every_variant_is_a_complete_service() {
         for database in [Database::Postgres, Database::Redis, Database::Mysql] {
-            for image in [None, Some(database.image()), Some("mariadb:11")] {
-                let text = added(BEFORE, database, image);
+            for (runtime, image) in
+                [(Host, None), (Provided, None), (Image, Some(database.image())), (Image, Some("mariadb:11"))]
+            {
+                let text = added(BEFORE, database, runtime, image);
                 let manifest = atoll_manifest::parse(&text, "atoll.toml", Path::new("/app"));
                 let manifest = manifest.unwrap_or_else(|errors| panic!("{errors:?}\n{text}"));
                 let db = &manifest.services[&"db".parse::<ServiceName>().unwrap()];

@@ -1,9 +1,9 @@
 //! The manifest text of each database.
 //!
-//! In a template, `@word@` is a placeholder, and a line that begins with `?image `, `?host `, `?mysql ` or `?mariadb ` is
-//! only for that variant.
+//! In a template, `@word@` is a placeholder, and a line that begins with `?VARIANT ` is only for that variant: `image` or
+//! `program`, which is either `host` or `provided`; and `mysql` or `mariadb`.
 
-use crate::args::Database;
+use crate::args::{Database, DatabaseRuntime};
 use atoll_model::{RegionName, ServiceName};
 
 /// A database, as a service of an app.
@@ -12,7 +12,8 @@ pub(super) struct DatabaseService {
     pub database: Database,
     pub name: ServiceName,
     pub region: RegionName,
-    /// `None`: it uses the host's programs.
+    pub runtime: DatabaseRuntime,
+    /// Set with [`DatabaseRuntime::Image`].
     pub image: Option<String>,
 }
 
@@ -39,11 +40,14 @@ impl DatabaseService {
             Database::Mysql => include_str!("templates/mysql.toml.in"),
         };
         // Debian has MariaDB in place of MySQL.
-        let is_mariadb = self.image.as_ref().is_none_or(|image| image.contains("mariadb"));
-        let variants = [
-            if self.image.is_some() { "image" } else { "host" },
-            if is_mariadb { "mariadb" } else { "mysql" },
-        ];
+        let is_mariadb = self.runtime == DatabaseRuntime::Host
+            || self.image.as_ref().is_some_and(|image| image.contains("mariadb"));
+        let mut variants = match self.runtime {
+            DatabaseRuntime::Image => vec!["image"],
+            DatabaseRuntime::Provided => vec!["program", "provided"],
+            DatabaseRuntime::Host => vec!["program", "host"],
+        };
+        variants.push(if is_mariadb { "mariadb" } else { "mysql" });
         let lines = template.split_inclusive('\n').filter_map(|line| {
             match line.strip_prefix('?').and_then(|rest| rest.split_once(' ')) {
                 Some((variant, line)) => variants.contains(&variant).then_some(line),

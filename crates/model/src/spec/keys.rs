@@ -144,8 +144,8 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     "files" {
         example: r#"files = ["./", "!*.log"]"#,
         default: "it runs in the manifest's folder, which must exist on each host",
-        text: "Files to copy to the hosts; `!` excludes files. With `[]`, it needs none and runs in `/`. See \
-            [bundles](../guides/apps/bundles.md)",
+        text: "Files to copy to the hosts; `!` excludes files. With `[]`, it needs none: it runs in `/`, or has only \
+            the packages of its `build`. See [bundles](../guides/apps/bundles.md)",
         restarts: fields!(bundle),
     }
     "public" {

@@ -145,13 +145,19 @@ fn shop(platform: &Platform) -> PathBuf {
 #[test]
 fn databases_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
-    restore_under_load(without_engine(), &DATABASES, false);
+    restore_under_load(without_engine(), &DATABASES, &[]);
 }
 
 #[test]
 fn sandboxed_databases_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
-    restore_under_load(without_engine().arguments(&["--sandbox"]), &DATABASES, false);
+    restore_under_load(without_engine().arguments(&["--sandbox"]), &DATABASES, &[]);
+}
+
+#[test]
+fn provided_databases_are_restored_with_every_committed_row() {
+    require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces", "conda-forge");
+    restore_under_load(without_engine().arguments(&["--sandbox"]), &DATABASES, &["--runtime", "provided"]);
 }
 
 #[test]
@@ -159,7 +165,7 @@ fn sandboxed_databases_are_restored_with_every_committed_row() {
 fn databases_in_containers_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "namespaces", "root", "containers", "busybox");
     let Some(engine) = containers::Engine::with_stock_images() else { return };
-    restore_under_load(engine.options(&["cdg", "was"]), &DATABASES[..2], true);
+    restore_under_load(engine.options(&["cdg", "was"]), &DATABASES[..2], &["--runtime", "image"]);
 }
 
 /// The template for MySQL's image, with the same server as a program of the host.
@@ -201,18 +207,26 @@ fn without_engine() -> Options {
     Options::regions(&["cdg", "was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock"])
 }
 
-fn restore_under_load(options: Options, databases: &[Database], has_images: bool) {
-    let platform = Platform::start(options);
+fn restore_under_load(options: Options, databases: &[Database], add_flags: &[&str]) {
+    let (platform, has_images) = (Platform::start(options), add_flags.contains(&"image"));
     let (atoll, folder) = (platform.atoll(), shop(&platform));
     for Database { kind, variable, .. } in databases {
         let add = ["add", kind, "--name", kind, "--variable", variable, "--region", "cdg", "-o", "json"];
-        let added = atoll.run_in(&folder, &add).expect_code(0).json();
+        let added = atoll.run_in(&folder, &[&add, add_flags].concat()).expect_code(0).json();
         assert!(
             added["image"].is_string() == has_images && added["clients"] == serde_json::json!(["web"]),
             "{added}"
         );
     }
     platform.deploy(&folder);
+    fs::write(folder.join("client.py"), format!("{CLIENT}# changed")).unwrap();
+    let plan = atoll.run_in(&folder, &["plan", "-o", "json"]).expect_code(0).json();
+    let changed = plan["changes"].as_array().unwrap().iter().filter(|change| change["action"] != "keep");
+    assert_eq!(
+        Vec::from_iter(changed.map(|change| &change["name"])),
+        ["web"],
+        "the app's files are not theirs"
+    );
 
     let committed: Vec<u64> = databases.iter().map(|database| back_up_under_load(&atoll, database)).collect();
     // The backups keep the generated passwords.

@@ -18,6 +18,9 @@ pub(super) async fn pack(
     is_pushed: bool,
 ) -> Outcome<(PackedBundle, ScratchFolder)> {
     let scratch = ScratchFolder::create()?;
+    if build.omits_source {
+        return Ok((pack_placeholder(&scratch.0)?, scratch));
+    }
     let (context, dockerfile) = inputs(manifest, service, build, &scratch)?;
     let resolved = |path: &Path| {
         path.canonicalize().map_err(|error| failure::io(format!("cannot read {}", path.display()), &error))
@@ -59,4 +62,12 @@ pub(super) async fn pack(
         ));
     }
     Ok((packed, scratch))
+}
+
+/// A bundle can't be empty. This one never changes, so a change of the app's files does not restart the service.
+fn pack_placeholder(folder: &Path) -> Outcome<PackedBundle> {
+    std::fs::write(folder.join("README"), "This service has none of the app's files.\n")
+        .map_err(|error| failure::io(format!("cannot write to {}", folder.display()), &error))?;
+    pack_source(folder, &SourceRules::default())
+        .map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))
 }
