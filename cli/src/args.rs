@@ -18,6 +18,7 @@ mod platform;
 mod protection;
 mod servers;
 mod settings;
+mod source;
 mod usage;
 
 pub(crate) use access::*;
@@ -37,6 +38,7 @@ pub(crate) use platform::*;
 pub(crate) use protection::*;
 pub(crate) use servers::*;
 pub(crate) use settings::*;
+pub(crate) use source::*;
 pub(crate) use usage::*;
 
 use crate::out::{Color, Format, OutputArgument};
@@ -331,6 +333,9 @@ pub(crate) enum Command {
     /// Let `git push` deploy, from the repository here
     #[command(after_help = examples::REMOTE)]
     Remote(RemoteArgs),
+    /// Let the platform deploy an app from a git repository or an image
+    #[command(after_help = examples::SOURCE)]
+    Source(SourceArgs),
     /// Tell git the password for a remote; git asks for it
     #[command(hide = true)]
     Credential {

@@ -68,6 +68,7 @@ mod scaffold;
 mod scale;
 mod secrets;
 mod service_selection;
+mod source;
 mod status;
 mod support;
 pub(crate) mod suspension;
@@ -198,6 +199,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Connect(args) => block_on(connect::run(args, global)),
         Command::Forward(args) => block_on(forward::run(args, global)).map(done),
         Command::Remote(args) => remote::run(args, global).map(done),
+        Command::Source(args) => block_on(source::run(args, global)).map(done),
         Command::Credential { operation } => block_on(remote::credential(&operation, global)).map(done),
         Command::Jobs(args) => block_on(jobs::jobs(args, global)).map(done),
         Command::Backups(args) => block_on(backups::run(args, global)).map(done),

@@ -129,6 +129,8 @@ pub(crate) struct Parts {
     pub people: People,
     /// Takes pushes, if the operator wants that.
     pub git: Option<Repositories>,
+    /// The syncs of apps' sources.
+    pub syncs: crate::tasks::sources::Syncs,
     /// The state of the control nodes' own etcd.
     pub cluster: crate::state::cluster_status::ClusterStatus,
 }
@@ -205,6 +207,7 @@ impl Api {
             .layer(map_response(problem::from_plain))
             // Errors stay text there.
             .merge(Router::new().route("/git/{app}/{*what}", any(git::serve)))
+            .merge(Router::new().route("/hooks/{org}/{app}", axum::routing::post(apps::webhooks::receive)))
             .with_state(self.clone())
     }
 }

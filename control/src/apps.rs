@@ -56,6 +56,7 @@ pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
 pub(crate) mod seeding;
+pub(crate) mod sources;
 mod start;
 mod start_order;
 pub(crate) mod suspension;

@@ -81,8 +81,11 @@ pub struct Config {
     /// Credentials for etcd.
     #[serde(skip_serializing_if = "EtcdConfig::is_default")]
     pub etcd: EtcdConfig,
-    /// Whether `git push` to the API deploys. It needs the program `git`.
+    /// Whether `git push` to the API deploys, and apps can have sources. It needs the program `git`.
     pub git: bool,
+    /// Git servers off the public internet from which apps may be deployed, as `host:port` or `host`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub git_servers: Vec<String>,
     /// Maximum segments in the path templates of all apps. An endpoint takes up to 15 KiB for its week.
     pub endpoint_segments_max: usize,
     /// Disk space for the history of apps' metrics. Beyond that, the oldest minutes and hours go early.
@@ -382,6 +385,7 @@ impl Default for Config {
             store: String::new(),
             etcd: EtcdConfig::default(),
             git: false,
+            git_servers: Vec::new(),
             endpoint_segments_max: 20_000,
             history_bytes_max: HISTORY_BYTES_MAX,
             log_streams_max: LOG_STREAMS_MAX,

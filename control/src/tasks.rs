@@ -13,5 +13,6 @@ pub(crate) mod reconciler;
 pub(crate) mod recovery;
 pub(crate) mod restore;
 pub(crate) mod rollout;
+pub(crate) mod sources;
 pub(crate) mod ticket_keys;
 pub(crate) mod volumes;

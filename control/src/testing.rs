@@ -140,6 +140,7 @@ impl Platform {
             metrics: ControlMetrics::new(&Metrics::new()),
             ci: crate::apps::ci::Providers::new(&Config::default(), &Metrics::new()),
             git: None,
+            syncs: Default::default(),
             cluster: ClusterStatus::default(),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

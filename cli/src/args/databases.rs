@@ -33,7 +33,7 @@ pub(crate) struct AddArgs {
 }
 
 /// The databases that `add` and `connect` know.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Database {
     #[value(alias = "postgresql")]
     Postgres,

@@ -523,6 +523,15 @@ Examples:
 
 The platform's operator has to turn this on.";
 
+pub(super) const SOURCE: &str = "\
+Examples:
+  atoll source set https://github.com/acme/shop.git --app shop
+  atoll source set --image nginx --port 80 --app site
+  atoll source deploy --app shop       deploys the newest commit
+  atoll source --app shop              shows the webhook, which deploys each push
+
+The platform's operator has to turn this on.";
+
 pub(super) const SCHEMA: &str = "\
 Examples:
   atoll schema > atoll.schema.json

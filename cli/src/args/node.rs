@@ -63,6 +63,9 @@ pub(crate) enum NodeCommand {
     /// Deploy what was pushed; control's git runs it
     #[command(hide = true)]
     Received,
+    /// Deploy an app's source; control runs it
+    #[command(hide = true)]
+    SyncSource,
     /// Enter a sandbox and become a program; hosts start it
     #[command(hide = true)]
     Sandbox {

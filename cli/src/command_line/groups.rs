@@ -11,7 +11,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Traffic", "domains certs dns routes cache addresses protection policy"),
     ("Observe", "events history top explain graph endpoints usage alerts"),
     ("Access", "whoami logout context invite members orgs tokens audit"),
-    ("Automation", "ci remote mcp schema completions"),
+    ("Automation", "ci remote source mcp schema completions"),
     ("Servers", "setup join nodes regions sites drain rebalance upgrade uninstall"),
     ("Platform", "platform node control ca gossip held anycast"),
     ("About", "help version"),

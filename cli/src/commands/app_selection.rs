@@ -139,6 +139,7 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         Command::Plan(_)
         | Command::Import(_)
         | Command::Env(_)
+        | Command::Source(_)
         | Command::Secrets(_)
         | Command::Audit(_)
         | Command::Explain(_) => Flag,

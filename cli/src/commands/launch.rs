@@ -8,11 +8,13 @@ mod variables;
 use super::init::{Draft, FILE};
 use super::support::agreed;
 use super::{api, api_to_change, deploy, env};
+use crate::api::Api;
 use crate::args::{Database, DeployArgs, Global, LaunchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::Ready;
-use atoll_detect::{LOOKED_FOR, RequiredVariable, UnknownProject};
+use atoll_detect::RequiredVariable;
+use atoll_model::AppName;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -47,27 +49,43 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
         return Ok(());
     }
-    let deploy_args = || DeployArgs { of: args.init.app.clone(), file: FILE.into(), ..DeployArgs::default() };
+    let args = DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() };
+    first_deploy(&args, is_detected, None, global).await
+}
+
+/// Deploys, and checks that the app answers. With `zone`, only a URL in it is requested.
+pub(super) async fn first_deploy(
+    args: &DeployArgs,
+    is_detected: bool,
+    zone: Option<&str>,
+    global: &Global,
+) -> Outcome {
     // Each round gives one more service a `port`.
-    while let Err(failure) = deploy::run(deploy_args(), global).await {
+    while let Err(failure) = deploy::run(args.clone(), global).await {
         if !(is_detected && open_port::adopt(Path::new(FILE), &failure)?) {
             return Err(failure);
         }
     }
     let (api, manifest) = (api(global)?, deploy::parse_manifest(Path::new(FILE))?);
-    first_request::check(&api, manifest.app.as_str()).await?;
+    first_request::check(&api, manifest.app.as_str(), zone).await?;
     unused_databases::note(&api, &manifest).await;
     Ok(())
+}
+
+/// Names the required variables that an app lacks.
+pub(super) async fn note_missing_variables(
+    api: &Api,
+    app: &AppName,
+    required: &[RequiredVariable],
+) -> Outcome {
+    let stored = env::names(api, app.as_str()).await?;
+    variables::complete(&mut env::Variables::new(), &stored, required, false).await
 }
 
 /// Returns the variables that the app needs besides.
 async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<Vec<RequiredVariable>> {
     let draft = Draft::detect(&args.init, global).await?;
-    if !draft.is_detected {
-        return Err(Failure::usage(format!("{UnknownProject}; looked for:"))
-            .details(LOOKED_FOR.iter().map(|sign| (*sign).to_owned()))
-            .fix("add a Procfile with `web: COMMAND`, or run `atoll init` and edit atoll.toml"));
-    }
+    draft.require_detected()?;
     match draft.taken_name(&api(global)?).await? {
         Some(app) if args.init.app.is_none() => {
             return Err(Failure::failed(format!(

@@ -6,6 +6,7 @@ mod git_hook;
 mod manual;
 mod servers;
 mod session;
+mod source_sync;
 
 pub(super) use servers::add as add_server;
 
@@ -46,6 +47,7 @@ pub(super) fn run(command: NodeCommand, global: &Global) -> Outcome<ExitCode> {
         NodeCommand::Dev(args) => block_on(dev::run(args)).map(done),
         NodeCommand::ManualPages { folder } => manual::write(&folder).map(done),
         NodeCommand::Received => block_on(git_hook::run(global)).map(done),
+        NodeCommand::SyncSource => block_on(source_sync::run(global)).map(done),
         NodeCommand::Session { command } => session::run(&command),
     }
 }

@@ -1,7 +1,6 @@
 //! `atoll secrets`
 
 mod change;
-mod dotenv;
 mod import;
 
 use super::{api, api_to_change, interrupted, lists};

@@ -34,6 +34,7 @@ pub(super) async fn note_all(api: &Api) {
 
 fn summary(undeployed: &UndeployedApp) -> String {
     let state = match &undeployed.build {
+        None if undeployed.deploy.is_none() => "it has only a source, whose state `atoll source` shows",
         None => "its first deploy has failed",
         Some(build) if build.ended_ms.is_none() => "its first build is under way",
         Some(build) if build.result.is_some() => "it was built, and no deploy has followed",

@@ -18,7 +18,8 @@ pub struct AppSummary {
     pub last_deploy: Option<DeploySummary>,
 }
 
-/// An app that has never run. It has the later one of its last build and its last deploy.
+/// An app that has never run. It has the later one of its last build and its last deploy, or neither if it has
+/// only a source.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct UndeployedApp {
     pub app: String,

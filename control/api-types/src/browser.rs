@@ -14,7 +14,8 @@ pub fn may_request(method: &str, path: &str) -> bool {
     matches!(
         (method, segments.as_slice()),
         ("GET", _)
-            | ("PUT" | "DELETE", ["apps" | "domains", _] | ["apps", _, "secrets", _])
+            | ("PUT" | "DELETE", ["apps" | "domains", _] | ["apps", _, "secrets", _] | ["apps", _, "source"])
+            | ("POST", ["apps", _, "source", "syncs"])
             | ("POST", ["apps", _, "rollback" | "cancel" | "purges" | "restart"])
             | ("POST", ["apps", _, "services", _, "release" | "jobs" | "backups"])
             | ("PATCH", ["apps", _, "variables"] | ["apps", _, "services", _, "scale"])

@@ -99,6 +99,8 @@ pub struct VariablesRequest {
     /// The values by the variables' names.
     #[serde(default)]
     pub set: BTreeMap<String, String>,
+    /// The text of a dotenv file with further ones. Empty values and the platform's own variables are skipped.
+    pub dotenv: Option<String>,
     /// The names of the variables to remove.
     #[serde(default)]
     pub unset: Vec<String>,

@@ -16,12 +16,14 @@ mod ports;
 mod preview_data;
 pub(super) mod redeploys;
 pub(super) mod secrets;
+pub(super) mod sources;
 pub(super) mod status;
 pub(super) mod streams;
 pub(super) mod undeployed;
 pub(super) mod variables;
 pub(super) mod volume_moves;
 pub(super) mod volumes;
+pub(super) mod webhooks;
 
 use super::app_filter::{app_name, no_app};
 use super::changes::{ChangeRequest, change};

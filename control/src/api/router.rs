@@ -11,7 +11,7 @@ pub(super) mod openapi;
 use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
     self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets,
-    status, streams, undeployed, variables, volume_moves, volumes,
+    sources, status, streams, undeployed, variables, volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
@@ -52,7 +52,7 @@ table! {
     }
     Read {
         orgs::whoami, ca::roots,
-        apps::list, apps::show, undeployed::list, undeployed::show,
+        apps::list, apps::show, undeployed::list, undeployed::show, sources::show,
         deploys::list, deploys::show, deploys::events,
         status::app, status::ready,
         lists::services, lists::revisions, lists::instances,
@@ -70,7 +70,7 @@ table! {
         addresses::list, addresses::show, protection::show, quotas::show,
     }
     Deploy {
-        apps::deploy, apps::remove, undeployed::remove,
+        apps::deploy, apps::remove, undeployed::remove, sources::set, sources::sync, sources::remove,
         bundles::offer, bundles::show, bundles::upload, bundles::upload_batch, builds::create,
         redeploys::rollback, redeploys::scale, redeploys::restart, redeploys::cancel, canaries::order,
         domains::put, domains::remove, domains::put_at_site, domains::remove_at_site,

@@ -306,6 +306,7 @@ pub(crate) fn accept_delete(
 ) -> Result<ObjectId, DeployRejection> {
     let org = &caller.org;
     let stored = change.get::<App>(AppKey(org, app)).ok_or_else(|| DeployRejection::NoApp(app.clone()))?;
+    super::sources::forget(change, org, app);
     // The removal ends a running deploy: what that one placed is removed with the rest.
     if let Some(mut running) = unfinished(change, org, &stored.deploy) {
         if running.delete {

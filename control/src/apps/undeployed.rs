@@ -1,9 +1,9 @@
 //! Apps whose first build or deploy has not succeeded yet (decision 121). They have no object of their own: they are
-//! derived from the builds and deploys that name no app.
+//! derived from the builds, deploys and sources that name no app.
 
-use super::{jobs, restore_test, secrets};
+use super::{jobs, restore_test, secrets, sources};
 use crate::state::store::keys::{AppKey, DeployKey};
-use crate::state::store::objects::{App, Deploy, DeployState, Job};
+use crate::state::store::objects::{App, AppSource, Deploy, DeployState, Job};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, OrgName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +16,8 @@ pub(crate) const REMAINS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 pub(crate) enum Attempt {
     Build(Box<Job>),
     Deploy(Box<Deploy>),
+    /// It has a source, and no recent build or deploy.
+    Source(AppName),
 }
 
 impl Attempt {
@@ -23,6 +25,7 @@ impl Attempt {
         match self {
             Self::Build(job) => &job.cluster.app,
             Self::Deploy(deploy) => &deploy.app,
+            Self::Source(app) => app,
         }
     }
 
@@ -30,6 +33,7 @@ impl Attempt {
         match self {
             Self::Build(job) => job.created_ms,
             Self::Deploy(deploy) => deploy.started_ms,
+            Self::Source(_) => 0,
         }
     }
 
@@ -45,6 +49,7 @@ impl Attempt {
                     && deploy.by != restore_test::CALLER
                     && is_recent(deploy.state_ms)
             }
+            Self::Source(_) => true,
         }
     }
 }
@@ -73,6 +78,11 @@ pub(crate) fn list(change: &Change<'_>, org: &OrgName, now_ms: u64) -> BTreeMap<
     let mut latest = BTreeMap::new();
     latest.extend(attempts.into_iter().map(|attempt| (attempt.app().clone(), attempt)));
     latest.retain(|_, attempt| attempt.is_current(now_ms));
+    for tail in change.tails::<AppSource>(&format!("{org}/")).iter().filter(|tail| !apps.contains(*tail)) {
+        if let Some(app) = tail.rsplit('/').next().and_then(|app| app.parse::<AppName>().ok()) {
+            latest.entry(app.clone()).or_insert(Attempt::Source(app));
+        }
+    }
     latest
 }
 
@@ -87,6 +97,7 @@ pub(crate) fn remove(
     app: &AppName,
     now_ms: u64,
 ) -> Result<(), StoreError> {
+    sources::forget(change, org, app);
     jobs::forget(change, &format!("{org}/{app}/"));
     for deploy in orphaned_deploys(change, org).iter().filter(|deploy| deploy.app == *app) {
         change.remove::<Deploy>(DeployKey(org, &deploy.id));

@@ -3,6 +3,10 @@
 //! The program `git` speaks the protocol. Its hook is `atoll received`, which deploys with the token of whoever pushes, and
 //! whose messages git shows to them.
 
+pub(crate) mod credentials;
+pub(crate) mod fetch;
+pub(crate) mod url;
+
 use crate::state::store::Store;
 use crate::state::store::objects::{App, Org};
 use atoll_model::{AppName, OrgName};
@@ -21,6 +25,8 @@ const FOLDER: &str = "git";
 /// The file in a repository with the id of its organization.
 const OWNER: &str = "atoll-org";
 const HOOKS: &str = "hooks";
+/// The folder with the files of the syncs that run.
+const SYNCS: &str = "syncs";
 /// What the folders with the files of a push begin with, in its repository.
 const CHECKOUT: &str = "pushed-";
 /// Earlier versions ignore settings in the environment.
@@ -34,6 +40,8 @@ const WITHOUT_APP: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Debug, Clone)]
 pub(crate) struct Repositories {
     folder: PathBuf,
+    /// This program.
+    program: PathBuf,
     /// The API's address, as `ATOLL_API`, and its CA, if it speaks TLS.
     api: String,
     ca: Option<PathBuf>,
@@ -66,6 +74,8 @@ impl Repositories {
         check_version()?;
         let folder = data_dir.join(FOLDER);
         private_dir(&folder.join(HOOKS))?;
+        // An earlier process may still be writing there, while it drains.
+        let _is_gone = std::fs::remove_dir_all(folder.join(SYNCS)).is_ok();
         let program = std::env::current_exe()?;
         let quoted = program.display().to_string().replace('\'', r"'\''");
         write_atomic(
@@ -89,7 +99,7 @@ impl Repositories {
         };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let api = format!("{scheme}://{host}:{}", api.port());
-        Ok(Self { folder, api, ca, locks: Arc::default() })
+        Ok(Self { folder, program, api, ca, locks: Arc::default() })
     }
 
     /// Replaces the roots by which the hook verifies the API.
@@ -109,11 +119,24 @@ impl Repositories {
         git.env("REMOTE_USER", call.by).env("REMOTE_ADDR", "").env("CONTENT_TYPE", call.content_type);
         git.env("HTTP_CONTENT_ENCODING", call.content_encoding).env("GIT_PROTOCOL", call.protocol);
         // For the hook.
-        git.env("ATOLL_API", &self.api)
-            .env("ATOLL_TOKEN", call.token)
-            .env("ATOLL_PUSHED_APP", call.app.as_str());
-        git.envs(self.ca.as_ref().map(|ca| ("ATOLL_CA", ca)));
+        self.sign_in(&mut git, call.token).env("ATOLL_PUSHED_APP", call.app.as_str());
         git.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn()
+    }
+
+    /// The command that deploys an app's source with this token.
+    pub(crate) fn sync_command(&self, token: &str) -> Command {
+        let mut command = self.command(&self.program);
+        self.sign_in(&mut command, token).arg("sync-source");
+        command
+    }
+
+    fn sign_in<'c>(&self, command: &'c mut Command, token: &str) -> &'c mut Command {
+        command.env("ATOLL_API", &self.api).env("ATOLL_TOKEN", token);
+        command.envs(self.ca.as_ref().map(|ca| ("ATOLL_CA", ca)))
+    }
+
+    fn syncs(&self) -> PathBuf {
+        self.folder.join(SYNCS)
     }
 
     /// Creates a repository unless the organization has one. That of a removed one with the same name is replaced.
@@ -142,8 +165,12 @@ impl Repositories {
         lock
     }
 
-    /// git with our settings alone.
     fn git(&self) -> Command {
+        self.command("git")
+    }
+
+    /// A program that is or runs git, with our settings alone.
+    fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let settings = [
             ("core.hooksPath", self.folder.join(HOOKS).display().to_string()),
             ("receive.maxInputSize", PUSH_BYTES_MAX.to_string()),
@@ -152,6 +179,10 @@ impl Repositories {
             ("receive.fsck.zeroPaddedFilemode", "ignore".to_owned()),
             ("receive.fsck.badTimezone", "ignore".to_owned()),
             ("receive.fsck.missingSpaceBeforeDate", "ignore".to_owned()),
+            ("fetch.fsckObjects", "true".to_owned()),
+            ("fetch.fsck.zeroPaddedFilemode", "ignore".to_owned()),
+            ("fetch.fsck.badTimezone", "ignore".to_owned()),
+            ("fetch.fsck.missingSpaceBeforeDate", "ignore".to_owned()),
             ("receive.denyNonFastForwards", "false".to_owned()),
             // CI systems clone without history.
             ("receive.shallowUpdate", "true".to_owned()),
@@ -160,7 +191,7 @@ impl Repositories {
             ("safe.directory", "*".to_owned()),
             ("init.defaultBranch", "main".to_owned()),
         ];
-        let mut git = Command::new("git");
+        let mut git = Command::new(program);
         git.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         git.env("HOME", &self.folder).env("GIT_CONFIG_NOSYSTEM", "1");
         git.env("GIT_CONFIG_COUNT", settings.len().to_string());
@@ -215,11 +246,12 @@ pub(crate) fn check_version() -> io::Result<()> {
     let needed = || {
         io::Error::other(format!("`control.git` needs the program `git`, version {major}.{minor} or later"))
     };
-    let said = std::process::Command::new("git").arg("--version").output().map_err(|_| needed())?;
-    match version(&String::from_utf8_lossy(&said.stdout)) {
-        Some(found) if found >= GIT_LEAST => Ok(()),
-        _ => Err(needed()),
-    }
+    installed_version().filter(|found| *found >= GIT_LEAST).map(drop).ok_or_else(needed)
+}
+
+fn installed_version() -> Option<(u32, u32)> {
+    let output = std::process::Command::new("git").arg("--version").output().ok()?;
+    version(&String::from_utf8_lossy(&output.stdout))
 }
 
 /// The version in `git version 2.39.5 (Apple Git-154)`.

@@ -43,6 +43,7 @@ use crate::tasks::publisher::{HeldRemovals, Publisher};
 use crate::tasks::reconciler::Reconciler;
 use crate::tasks::reconciler::progress::DeployStatuses;
 use crate::tasks::recovery::RecoveryLoop;
+use crate::tasks::sources::SourceSyncer;
 use crate::tasks::volumes::{Removals, VolumeMoves};
 use crate::usage::Accounts;
 use atoll_dns::update::UpdateServer;
@@ -120,6 +121,7 @@ impl Resources {
             bundles,
             backups,
             git,
+            syncs: Default::default(),
         }
     }
 }
@@ -320,6 +322,17 @@ impl Wiring {
             drain.clone(),
         );
         tasks.spawn_vital("control bundles", files);
+        if let Some(repositories) = api.git.clone() {
+            let syncer = SourceSyncer {
+                store: api.store.clone(),
+                sealer: api.sealer.clone(),
+                config: api.config.clone(),
+                attached: api.attached.clone(),
+                repositories,
+                syncs: api.syncs.clone(),
+            };
+            tasks.spawn_vital("source syncs", syncer.run(drain.clone()));
+        }
     }
 
     pub(super) fn spawn_health(&self) {

@@ -3198,6 +3198,55 @@ export type SiteView = {
   site: string;
 };
 
+/** A database that is added as by `atoll add`. */
+export type SourceDatabase = "postgres" | "mysql" | "redis";
+
+/** What is deployed. It has either `url` or `image`. */
+export type SourceSpec = {
+  /** With `url`; the repository's default branch if absent. */
+  branch?: string | null;
+  /** The databases that it gets besides those of its manifest or its drivers. Earlier ones stay. */
+  databases?: SourceDatabase[];
+  /** A container image. */
+  image?: string | null;
+  /** With `image`: the port on which it serves HTTP, unless it listens on `$PORT`. */
+  port?: number | null;
+  /** A git repository, such as `https://github.com/acme/shop.git` or `git@github.com:acme/shop.git`. */
+  url?: string | null;
+};
+
+/** One attempt to deploy an app from its source. */
+export type SourceSync = {
+  /** Null for an image, and if the repository could not be read. */
+  commit?: string | null;
+  /** Null while it runs. */
+  ended_ms?: number | null;
+  has_succeeded: boolean;
+  /** How many lines came before `output`. */
+  omitted_lines: number;
+  /** Its last lines. */
+  output: string[];
+  started_ms: number;
+};
+
+/** An app's source. */
+export type SourceView = {
+  app: string;
+  /** The name of the token or the person that has set it. */
+  by: string;
+  /** For an SSH URL: the public key that needs read access to the repository. */
+  deploy_key?: string | null;
+  /** Whether a sync waits for its start. */
+  is_queued: boolean;
+  spec: SourceSpec;
+  /** The running or the last sync. */
+  sync?: SourceSync | null;
+  /** The webhook's secret. Absent for the role `read`. */
+  webhook_secret?: string | null;
+  /** For a repository: where its webhook is sent. Only a path if control has no `public_name`. */
+  webhook_url?: string | null;
+};
+
 /** A part of a split. Requests are divided in this order: those that meet `when` go here, as many of them as `strength` says; the weights of all parts divide the rest. */
 export type SplitPart = {
   /** The revisions, by their labels. */
@@ -3459,7 +3508,7 @@ export type Turn = {
   services: ServiceTop[];
 };
 
-/** An app that has never run. It has the later one of its last build and its last deploy. */
+/** An app that has never run. It has the later one of its last build and its last deploy, or neither if it has only a source. */
 export type UndeployedApp = {
   app: string;
   /** `/v1/jobs/{id}` has its output. */
@@ -3507,6 +3556,8 @@ export type VariableTemplate = string;
 export type VariablesRequest = {
   /** Whether the app is deployed with them now. Without that, its next deploy applies them. */
   deploy?: boolean;
+  /** The text of a dotenv file with further ones. Empty values and the platform's own variables are skipped. */
+  dotenv?: string | null;
   /** The services that get those of `set`. Empty: all but the databases. Absent: as before. */
   services?: string[] | null;
   /** The values by the variables' names. */

@@ -3,6 +3,7 @@
   import type { AppSummary, ServiceView, TrafficView } from "../api/types";
   import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
+  import NewApp from "../sources/NewApp.svelte";
   import { plural } from "../text/format";
   import RateCells, { RATE_COLUMNS } from "../traffic/RateCells.svelte";
   import { combine } from "../traffic/rates";
@@ -33,6 +34,7 @@
       >
         {#snippet actions()}
           <input type="search" aria-label="Find an app" placeholder="Find an app" bind:value={search} />
+          {#if rights.change}<NewApp />{/if}
         {/snippet}
         {#key search}
           <Table
@@ -40,7 +42,9 @@
             columns={[...APP_COLUMNS, ...RATE_COLUMNS]}
             rows={apps.filter(({ app }) => app.includes(search.trim().toLowerCase()))}
             key={({ app }) => app}
-            empty={search ? "No app matches." : "No apps yet. Run `atoll launch` in your project's folder."}
+            empty={search
+              ? "No app matches."
+              : "No apps yet. Create one here, or run `atoll launch` in your project's folder."}
           >
             {#snippet cells({ app, last_deploy })}
               <AppCells {app} services={servicesByApp && (servicesByApp.get(app) ?? [])} deploy={last_deploy} />

@@ -12,7 +12,10 @@
 </script>
 
 {#if resource.data?.length}
-  <Card title="Not deployed" hint="Apps whose first build or deploy has not succeeded. They are listed for a day.">
+  <Card
+    title="Not deployed"
+    hint="Apps whose first build or deploy has not succeeded. Without a source, they are listed for a day."
+  >
     <Table
       label="Not deployed"
       columns={["App", "State", "Started"]}

@@ -7,6 +7,7 @@
   import JobOutput from "../jobs/JobOutput.svelte";
   import JobTable from "../jobs/JobTable.svelte";
   import { useRights } from "../shell/rights";
+  import SourceCard from "../sources/SourceCard.svelte";
   import Card from "../ui/Card.svelte";
   import Notice from "../ui/Notice.svelte";
   import Delete from "./Delete.svelte";
@@ -18,7 +19,8 @@
   const ondeploy = () => undefined;
 </script>
 
-<Notice tone="warn" text="This app is not deployed. Its variables and secrets apply at the next `atoll deploy`." />
+<Notice tone="warn" text="This app is not deployed. Its variables and secrets apply at its next deploy." />
+<SourceCard {app} />
 {#if deploy}<Progress {app} {deploy} />{/if}
 <JobOutput fallback={build?.id} />
 <Card title="Builds"><JobTable {app} builds /></Card>

@@ -9,7 +9,8 @@ export interface TabProps {
 export const servicesOf = (status: AppStatus) => status.services.map(({ service }) => service);
 export const regionsOf = (status: AppStatus) => status.services.flatMap(({ regions }) => Object.keys(regions));
 
-export function stateOfUndeployed({ build }: UndeployedApp): string {
+export function stateOfUndeployed({ build, deploy }: UndeployedApp): string {
+  if (!build && !deploy) return "pending";
   if (build && !build.ended_ms) return "building";
   return build?.result ? "built" : "failed";
 }

@@ -13,6 +13,7 @@ import Jobs from "../jobs/Jobs.svelte";
 import Logs from "../logs/Logs.svelte";
 import type { Rights } from "../shell/rights";
 import { appLink } from "../shell/route.svelte";
+import SourceCard from "../sources/SourceCard.svelte";
 import Storage from "../volumes/Storage.svelte";
 import Delete from "./Delete.svelte";
 import Overview from "./Overview.svelte";
@@ -42,6 +43,7 @@ const TABS: Tab[] = [
   // /v1/explain takes the URL of any app, so it refuses tokens that are limited to some.
   { section: "Traffic", label: "Route tester", path: "explain", View: Explain, needs: "allApps" },
   { section: "Settings", label: "Environment", path: "environment", View: Environment },
+  { section: "Settings", label: "Source", path: "source", View: SourceCard },
   { section: "Settings", label: "Scaling", path: "scaling", View: Scaling },
   { section: "Settings", label: "Domains", path: "domains", View: Domains },
   { section: "Settings", label: "Volumes", path: "volumes", View: Storage },

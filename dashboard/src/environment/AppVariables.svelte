@@ -43,7 +43,16 @@
   title="App variables"
   hint="They outlast deploys, and reach all services but databases. Values are never shown again."
 >
-  {#snippet actions()}{#if rights.change}{@render setter("Set variable")}{/if}{/snippet}
+  {#snippet actions()}{#if rights.change}{@render setter("Set variable")}
+      <Confirm
+        label="Paste .env"
+        submit={isDeployed ? "Save and deploy" : "Save"}
+        question="Set variables of {app}"
+        effect="Other variables stay. Empty values are skipped, and so are the platform's own variables, such as `PORT`."
+        change={(key, field) => edit({ dotenv: field("dotenv") }, key)}
+      >
+        <label>Lines of NAME=value<textarea name="dotenv" required rows="8"></textarea></label>
+      </Confirm>{/if}{/snippet}
   <Loaded {resource}>
     {#snippet children(rows)}
       <Table

@@ -30,6 +30,7 @@ pub(crate) mod rollbacks;
 mod runtimes;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
+pub(crate) mod sources;
 pub(crate) mod starting_and_stopping;
 pub(crate) mod static_sites;
 pub(crate) mod stock_images;

@@ -1,5 +1,6 @@
 //! Gives an import the files beside its source, and this process's environment.
 
+use crate::commands::scaffold::is_readable;
 use atoll_import::{PathKind, SOURCE_BYTES_MAX, SourceFolder};
 use atoll_os::text;
 use std::path::{Path, PathBuf};
@@ -27,12 +28,15 @@ impl SourceFolder for LocalFolder<'_> {
         if self.hides_dockerfile && path.trim_start_matches("./") == "Dockerfile" {
             return None;
         }
-        let file = Some(self.path(path)).filter(|file| file.is_file())?;
+        let file = Some(self.path(path)).filter(|file| file.is_file() && is_readable(file))?;
         text::read_file(&file, SOURCE_BYTES_MAX as u64).ok()
     }
 
     fn kind(&self, path: &str) -> PathKind {
         let path = self.path(path);
+        if !is_readable(&path) {
+            return PathKind::Missing;
+        }
         if !path.is_dir() {
             return if path.exists() { PathKind::File } else { PathKind::Missing };
         }
@@ -54,7 +58,8 @@ impl SourceFolder for LocalFolder<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        std::env::var(name).ok()
+        // At control, the environment has the token.
+        std::env::var(name).ok().filter(|_| is_readable(Path::new("/")))
     }
 }
 

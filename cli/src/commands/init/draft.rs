@@ -67,6 +67,20 @@ impl Draft {
         Ok(draft)
     }
 
+    /// Keeps a deployed app in its regions.
+    pub(in crate::commands) fn in_regions(self, regions: Vec<RegionName>) -> Self {
+        if regions.is_empty() { self } else { Self { regions, ..self } }
+    }
+
+    pub(in crate::commands) fn require_detected(&self) -> Outcome {
+        if self.is_detected {
+            return Ok(());
+        }
+        Err(Failure::usage(format!("{}; looked for:", detect::UnknownProject))
+            .details(detect::LOOKED_FOR.iter().map(|sign| (*sign).to_owned()))
+            .fix("add a Procfile with `web: COMMAND`, or run `atoll init` and edit atoll.toml"))
+    }
+
     fn importable_source(&self) -> Option<Source> {
         let source = IMPORTED.iter().find_map(|name| Source::of_folder(&self.folder, name))?;
         let why = match self.import(&source) {
@@ -147,6 +161,28 @@ impl Draft {
         databases: &BTreeSet<detect::Database>,
         global: &Global,
     ) -> Outcome<Value> {
+        let (app, files) = self.write_files(databases)?;
+        out::note(&out::harmless(&format!("wrote {}", files.join(", "))));
+        for database in databases {
+            add::add(&self.add_args(*database), global).await?;
+        }
+        let notes = self.tell_notes();
+        let found: Vec<&str> =
+            self.project.services.iter().map(|service| service.program.what.as_str()).collect();
+        let databases: Vec<&str> =
+            databases.iter().map(|database| Database::from(*database).title()).collect();
+        Ok(json!({ "app": app, "found": found, "databases": databases, "files": files, "notes": notes }))
+    }
+
+    /// Like [`Self::save`], but the caller adds the databases' services.
+    pub(in crate::commands) fn write(mut self, databases: &BTreeSet<detect::Database>) -> Outcome {
+        self.write_files(databases)?;
+        self.tell_notes();
+        Ok(())
+    }
+
+    /// Returns the app's name, and the files.
+    fn write_files(&mut self, databases: &BTreeSet<detect::Database>) -> Outcome<(AppName, Vec<String>)> {
         self.project.use_databases(databases);
         if self.args.dockerfile && !self.project.eject_dockerfiles() {
             let what =
@@ -165,22 +201,17 @@ impl Draft {
         let mut files = self.write_generated_files()?;
         write(Path::new(FILE), &text, false, FIX)?;
         files.push(FILE.to_owned());
-        out::note(&out::harmless(&format!("wrote {}", files.join(", "))));
-        for database in databases {
-            add::add(&self.add_args(*database), global).await?;
-        }
-        if let Some((source, import)) = self.source.as_ref().zip(import) {
+        Ok((manifest.app, files))
+    }
+
+    /// Shows what the user should know about the manifest. Returns the notes of the detection.
+    fn tell_notes(&self) -> Vec<String> {
+        if let Some((source, Ok(import))) = self.source.as_ref().map(|source| (source, self.import(source))) {
             import::tell(&source.name, &import.notes);
         }
         let notes = self.notes();
         notes.iter().for_each(|note| out::note(&out::harmless(note)));
-        let found: Vec<&str> =
-            self.project.services.iter().map(|service| service.program.what.as_str()).collect();
-        let databases: Vec<&str> =
-            databases.iter().map(|database| Database::from(*database).title()).collect();
-        Ok(
-            json!({ "app": manifest.app, "found": found, "databases": databases, "files": files, "notes": notes }),
-        )
+        notes
     }
 
     /// Files that are there already stay as they are: they may have been edited.
@@ -261,6 +292,16 @@ impl From<detect::Database> for Database {
             detect::Database::Postgres => Self::Postgres,
             detect::Database::Mysql => Self::Mysql,
             detect::Database::Redis => Self::Redis,
+        }
+    }
+}
+
+impl From<Database> for detect::Database {
+    fn from(database: Database) -> Self {
+        match database {
+            Database::Postgres => Self::Postgres,
+            Database::Mysql => Self::Mysql,
+            Database::Redis => Self::Redis,
         }
     }
 }

@@ -26,9 +26,15 @@ const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 const LOG_LINES: u32 = 30;
 
 /// Fails if the app answers with a server error.
-pub(super) async fn check(api: &Api, app: &str) -> Outcome {
+pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
     let status: AppStatus = api.get_as(&format!("/v1/status/{}", encode(app))).await?;
-    let Some(url) = status.urls.first().and_then(|url| url.parse::<Uri>().ok()) else { return Ok(()) };
+    // A custom domain can lead anywhere, also into control's private network.
+    let is_in_zone = |url: &Uri| {
+        zone.is_none_or(|zone| url.host().is_some_and(|host| host.ends_with(&format!(".{zone}"))))
+    };
+    let Some(url) = status.urls.iter().filter_map(|url| url.parse().ok()).find(is_in_zone) else {
+        return Ok(());
+    };
     let client = client(&url)?;
     let mut answer = get(&client, &url).await;
     for pause in RETRY_PAUSES {

@@ -1,9 +1,10 @@
 //! `atoll received`: control's git runs it when somebody pushes. It deploys the pushed files. What it writes is shown to them.
 
 use crate::args::{DeployArgs, Global};
-use crate::commands::deploy;
+use crate::commands::{deploy, scaffold};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
+use atoll_api_types::deploys::DeploySource;
 use atoll_manifest::{Build, Manifest};
 use atoll_model::names::NAME_BYTES_MAX;
 use data_encoding::HEXLOWER;
@@ -44,12 +45,19 @@ pub(super) async fn run(global: &Global) -> Outcome {
             Failure::usage("several branches were pushed").fix("push one at a time: `git push atoll main`")
         );
     }
-    let files = check_out(&commit)?;
-    deploy_from(&files.0, &app, &branch, &commit, global).await
+    let (source, files) = (deploy::source::of_commit(Path::new("."), &commit), check_out(Some(&commit))?);
+    if !files.0.join("atoll.toml").is_file() {
+        return Err(Failure::usage("there is no atoll.toml at the top of the repository")
+            .fix("`atoll init` writes one; commit it and push again"));
+    }
+    enter(&files)?;
+    check_manifest(&files.0, &app)?;
+    let preview = (!MAIN.contains(&branch.as_str())).then(|| preview_of(&branch, &app));
+    deploy::run(deploy_args(source, preview), global).await
 }
 
 /// The pushed files. They are removed with this.
-struct Files(PathBuf);
+pub(super) struct Files(pub(super) PathBuf);
 
 impl Drop for Files {
     fn drop(&mut self) {
@@ -65,13 +73,14 @@ fn pushed(line: &str) -> Option<PushedRef> {
     commit.bytes().any(|b| b != b'0').then(|| PushedRef { branch, commit: commit.to_owned() })
 }
 
-/// Writes the files of a commit into a new folder.
-fn check_out(commit: &str) -> Outcome<Files> {
+/// Writes the files of a commit into a new folder. Without a commit, it stays empty.
+pub(super) fn check_out(commit: Option<&str>) -> Outcome<Files> {
     let failed = |error: std::io::Error| failure::io("cannot write the pushed files", &error);
     let here = std::env::current_dir().and_then(|here| here.canonicalize()).map_err(failed)?;
     let folder = here.join(format!("pushed-{:016x}", rand::random::<u64>()));
     atoll_process::files::private_dir(&folder).map_err(failed)?;
     let files = Files(folder.clone());
+    let Some(commit) = commit else { return Ok(files) };
     check_size(commit)?;
     let index = folder.join(".index");
     let git = |words: &[&str]| {
@@ -133,39 +142,16 @@ fn preview_of(branch: &str, app: &str) -> String {
     format!("{}-{hash}", name[..most - HASH_CHARS - 1].trim_end_matches('-'))
 }
 
-async fn deploy_from(folder: &Path, app: &str, branch: &str, commit: &str, global: &Global) -> Outcome {
-    let file = folder.join("atoll.toml");
-    if !file.is_file() {
-        return Err(Failure::usage("there is no atoll.toml at the top of the repository")
-            .fix("`atoll init` writes one; commit it and push again"));
-    }
-    check_links(folder, folder)?;
-    check_manifest(folder, app)?;
-    let preview = if MAIN.contains(&branch) { None } else { Some(preview_of(branch, app)) };
-    let args = DeployArgs {
-        no_local_build: false,
-        of: None,
-        revision: None,
-        service: None,
-        cancel: false,
-        leave_data: false,
-        file: PathBuf::from("atoll.toml"),
-        build: false,
-        local_build: false,
-        rebuild: false,
-        is_pushed: true,
-        source: deploy::source::of_commit(Path::new("."), commit),
-        no_wait: false,
-        dry_run: false,
-        confirm: None,
-        preview,
-        ttl: PREVIEW_TTL.to_owned(),
-        from_backup: false,
-        allow_egress: false,
-    };
-    // Messages name the files as the repository does.
-    std::env::set_current_dir(folder).map_err(|error| failure::io("cannot enter the folder", &error))?;
-    deploy::run(args, global).await
+/// Makes the files the current folder, so that messages name them as the repository does.
+pub(super) fn enter(files: &Files) -> Outcome {
+    check_links(&files.0, &files.0)?;
+    scaffold::confine_to(&files.0);
+    std::env::set_current_dir(&files.0).map_err(|error| failure::io("cannot enter the folder", &error))
+}
+
+pub(super) fn deploy_args(source: Option<DeploySource>, preview: Option<String>) -> DeployArgs {
+    let (file, ttl) = (PathBuf::from("atoll.toml"), PREVIEW_TTL.to_owned());
+    DeployArgs { file, is_pushed: true, source, preview, ttl, ..DeployArgs::default() }
 }
 
 /// This runs at control, whose own files are no part of an app. So nothing may lead out of the repository.
@@ -202,11 +188,13 @@ fn leads_out(path: &Path) -> Failure {
         .fix("push the file itself")
 }
 
-fn check_manifest(folder: &Path, app: &str) -> Outcome {
+pub(super) fn check_manifest(folder: &Path, app: &str) -> Outcome {
     let manifest = deploy::parse_manifest(&folder.join("atoll.toml"))?;
     if manifest.app.as_str() != app {
-        let what = format!("atoll.toml is of the app {}, and this remote is of {app}", manifest.app);
-        return Err(Failure::usage(what).fix("`atoll remote` sets the remote of this folder's app"));
+        let what = format!("atoll.toml is of the app {}, and this deploy is of {app}", manifest.app);
+        return Err(
+            Failure::usage(what).fix("change `app` in the file, or deploy it to the app of that name")
+        );
     }
     let pages = manifest.route_files.iter().map(|file| file.path.as_str());
     let clients = manifest.hosts.iter().filter_map(|host| host.tls.as_ref()?.client.as_ref());

@@ -1,13 +1,12 @@
 //! `atoll secrets import`: sets all secrets of a dotenv file in one change.
 
 use super::change::{announce, collection, follow};
-use super::dotenv;
 use crate::api::Api;
 use crate::args::{Global, SecretChangeArgs};
 use crate::failure::{Exit, Failure, Outcome, io};
 use crate::out::{self, Format};
-use atoll_api_types::decode;
 use atoll_api_types::secrets::SecretsResponse;
+use atoll_api_types::{decode, dotenv};
 use atoll_model::secret::SECRET_BYTES_MAX;
 use atoll_model::{AppName, SecretName};
 use atoll_os::text;

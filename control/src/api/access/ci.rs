@@ -7,6 +7,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::ci::{Grant, Job, Refusal, grant};
 use crate::apps::object_id;
+use crate::artifacts::git::url::is_branch;
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::Change;
 use crate::state::store::objects::{ApiToken, CiTrust, ClientKind};
@@ -129,8 +130,7 @@ fn check(input: &TrustRequest) -> Result<(), Problem> {
     if repository.len() > NAME_BYTES_MAX || !repository.contains('/') || !repository.split('/').all(is_part) {
         return Err(Problem::invalid("repository", "write it as OWNER/NAME, as in its address"));
     }
-    let is_plain = |c: char| !c.is_control() && !c.is_whitespace() && !"*?[~^:\\".contains(c);
-    if input.branch.is_empty() || input.branch.len() > NAME_BYTES_MAX || !input.branch.chars().all(is_plain) {
+    if !is_branch(&input.branch) {
         return Err(Problem::invalid("branch", "it must be the name of one branch, such as `main`"));
     }
     Ok(())

@@ -8,8 +8,8 @@ use crate::domains::zones;
 use crate::state::caller::Caller;
 use crate::state::store::keys::DeployKey;
 use crate::state::store::objects::{
-    ApiToken, App, AuditEntry, AuditHead, Backups, CertificateOrder, CiTrust, Deploy, DnsZone, Domain,
-    DomainKey, Idempotency, Org, RetainedCertificate, Secret, Suspension, VolumeSet,
+    ApiToken, App, AppSource, AuditEntry, AuditHead, Backups, CertificateOrder, CiTrust, Deploy, DnsZone,
+    Domain, DomainKey, Idempotency, Org, RetainedCertificate, Secret, Suspension, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
@@ -223,6 +223,9 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     }
     for trust in change.list::<CiTrust>(&prefix) {
         change.remove::<CiTrust>(&format!("{org}/{}", trust.id));
+    }
+    for tail in change.tails::<AppSource>(&prefix) {
+        change.remove::<AppSource>(&tail);
     }
     for secret in change.list::<Secret>(&prefix) {
         change.remove::<Secret>(&Secret::tail(org, secret.app.as_ref(), &secret.name));

@@ -22,10 +22,11 @@ fn view(api: &Api, caller: &Caller, app: &AppName, attempt: &Attempt) -> Undeplo
             deploy: deploys::status(api, caller, deploy.id.as_str()).ok().map(Into::into),
             ..named
         },
+        Attempt::Source(_) => named,
     }
 }
 
-/// Lists the apps that were built or have failed within the last day, and have never run
+/// Lists the apps that have never run, but have a source, or were built or have failed within the last day
 #[utoipa::path(get, path = "/v1/undeployed-apps", responses((status = 200, body = Vec<UndeployedApp>)))]
 pub(in crate::api) async fn list(
     State(api): State<Api>,

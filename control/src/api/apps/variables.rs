@@ -7,12 +7,14 @@ use crate::api::{Api, Problem};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::secret_users::UsedBy;
 use crate::apps::variables::{self, VariableEdit};
+use atoll_api_types::dotenv;
 use atoll_api_types::secrets::{VariablesRequest, VariablesResponse};
 use atoll_model::variable::secret_of_variable;
 use atoll_model::{NameError, SecretName, ServiceName};
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
+use std::collections::BTreeMap;
 
 /// Sets and unsets variables that outlast an app's deploys; the app need not exist yet
 #[utoipa::path(patch, path = "/v1/apps/{app}/variables",
@@ -48,7 +50,24 @@ pub(in crate::api) async fn edit(
     .await
 }
 
-fn checked(VariablesRequest { set, unset, services, .. }: VariablesRequest) -> Result<VariableEdit, Problem> {
+/// The variables of a dotenv file. One for development often has `PORT`, which is no reason to refuse it.
+fn of_dotenv(text: &str) -> Result<BTreeMap<String, String>, Problem> {
+    let entries = dotenv::parse(text.trim_start_matches('\u{feff}'));
+    let entries =
+        entries.map_err(|(line, error)| Problem::invalid("dotenv", format!("line {line}: {error}")))?;
+    let mut values =
+        BTreeMap::from_iter(entries.into_iter().map(|entry| (entry.name.to_string(), entry.value)));
+    values.retain(|name, value| !value.is_empty() && secret_of_variable(name).is_ok());
+    if values.is_empty() {
+        return Err(Problem::invalid("dotenv", "it sets no variable: write one NAME=value in each line"));
+    }
+    Ok(values)
+}
+
+fn checked(
+    VariablesRequest { set, dotenv, unset, services, .. }: VariablesRequest,
+) -> Result<VariableEdit, Problem> {
+    let set = dotenv.as_deref().map(of_dotenv).transpose()?.into_iter().flatten().chain(set);
     let name = |field: &str, text: &str| -> Result<SecretName, Problem> {
         secret_of_variable(text).map_err(|why| Problem::invalid(field, why))
     };

@@ -7,7 +7,7 @@ use crate::state::store::Store;
 use atoll_model::OrgName;
 
 /// These start a program, or prepare that.
-const REFUSED: [(&str, &str); 13] = [
+const REFUSED: [(&str, &str); 14] = [
     ("PUT", "/v1/apps/{app}"),
     ("POST", "/v1/apps/{app}/builds"),
     ("POST", "/v1/apps/{app}/restart"),
@@ -16,6 +16,7 @@ const REFUSED: [(&str, &str); 13] = [
     ("POST", "/v1/apps/{app}/services/{service}/release"),
     ("PATCH", "/v1/apps/{app}/services/{service}/scale"),
     ("GET", "/v1/apps/{app}/services/{service}/stream"),
+    ("POST", "/v1/apps/{app}/source/syncs"),
     ("POST", "/v1/backups/{id}/restore"),
     ("POST", "/v1/blobs"),
     ("PUT", "/v1/blobs/{sha256}"),

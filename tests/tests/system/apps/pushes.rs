@@ -19,14 +19,14 @@ public = true
 drain  = "1s"
 "#;
 
-struct Repository<'a> {
-    platform: &'a Platform,
-    folder: PathBuf,
+pub(crate) struct Repository<'a> {
+    pub(super) platform: &'a Platform,
+    pub(crate) folder: PathBuf,
 }
 
 impl Repository<'_> {
     /// Runs git as somebody who has set nothing. Returns whether it succeeded, and what it said.
-    fn git(&self, words: &[&str]) -> (bool, String) {
+    pub(super) fn git(&self, words: &[&str]) -> (bool, String) {
         let mut git = Command::new("git");
         let own = self.platform.atoll().command();
         git.args(words).current_dir(&self.folder).env_clear().env("PATH", std::env::var("PATH").unwrap());
@@ -40,7 +40,7 @@ impl Repository<'_> {
         (output.status.success(), String::from_utf8(said).unwrap())
     }
 
-    fn commit(&self) {
+    pub(super) fn commit(&self) {
         for words in [&["add", "--all"][..], &["commit", "--quiet", "--message", "Change"]] {
             let (done, said) = self.git(words);
             assert!(done, "{said}");
@@ -55,10 +55,11 @@ impl Repository<'_> {
     }
 }
 
-fn allow_pushes(platform: &Platform) {
+pub(crate) fn allow_pushes(platform: &Platform) {
     let config = platform.data().join("nodes/cdg1-control.toml");
     let text = fs::read_to_string(&config).unwrap();
-    fs::write(&config, text.replacen("\ngit = false\n", "\ngit = true\n", 1)).unwrap();
+    fs::write(&config, text.replacen("\ngit = false\n", "\ngit = true\ngit_servers = ['127.0.0.1']\n", 1))
+        .unwrap();
     platform.restart("cdg1-control", Signal::TERM);
 }
 

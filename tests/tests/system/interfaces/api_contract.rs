@@ -18,8 +18,12 @@ const DOCUMENT: &str = "GET /v1/openapi.json";
 /// The stream needs a WebSocket, and a CI job's token one of its provider. Alerts have no receiver.
 /// People have no provider, by which alone somebody is blocked.
 /// Whether volumes can move depends on the drains in between.
-/// Backups may be removed before their verification, and the platform has no bucket.
-const NOT_WELL: [&str; 15] = [
+/// Backups may be removed before their verification, and the platform has no bucket, nor `control.git`.
+const NOT_WELL: [&str; 19] = [
+    "GET /v1/apps/{app}/source",
+    "PUT /v1/apps/{app}/source",
+    "DELETE /v1/apps/{app}/source",
+    "POST /v1/apps/{app}/source/syncs",
     "POST /v1/platform/backups",
     "POST /v1/platform/recovery",
     "POST /v1/apps/{app}/services/{service}/backups/verify",

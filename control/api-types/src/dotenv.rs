@@ -14,7 +14,8 @@ const DOLLAR: char = '\0';
 const EXPANSION_BYTES_MAX: usize = 1 << 20;
 
 /// One `NAME=value`.
-pub(super) struct Entry {
+#[allow(missing_debug_implementations, reason = "it would show the value")]
+pub struct Entry {
     /// Where it begins, from 1.
     pub line: usize,
     pub name: SecretName,
@@ -23,8 +24,9 @@ pub(super) struct Entry {
     pub looks_like_variable: bool,
 }
 
+/// What is wrong with a line.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum DotenvError {
+pub enum DotenvError {
     #[error("expected NAME=value, with a name of at most 64 letters, digits, `_` and `.`")]
     Name,
     #[error("the line has a NUL character; set a binary value with `atoll secrets set NAME < FILE`")]
@@ -82,8 +84,11 @@ impl Scope {
     }
 }
 
-/// Returns the entries in the order of the file, or the first error with its line.
-pub(super) fn parse(file: &str) -> Result<Vec<Entry>, (usize, DotenvError)> {
+/// Returns the entries in the order of the file.
+///
+/// # Errors
+/// The first error, with its line.
+pub fn parse(file: &str) -> Result<Vec<Entry>, (usize, DotenvError)> {
     if let Some(index) = text::lines(file).position(|line| line.contains(DOLLAR)) {
         return Err((index + 1, DotenvError::Nul));
     }
