@@ -184,6 +184,7 @@ pub(crate) struct Service {
     /// Whether other services reach its HTTP port as TCP.
     pub(crate) is_opaque: bool,
     pub(crate) public: bool,
+    pub(crate) primary: bool,
     /// Paths of the app's domain that lead here, beside the whole of it.
     pub(crate) paths: Vec<String>,
     pub(crate) protocol: Protocol,

@@ -67,6 +67,8 @@ struct Draft {
     networks: BTreeSet<String>,
     /// The text of the files that it mounts.
     mounted_text: String,
+    /// The text of the configuration files that its Dockerfile copies into a database's image.
+    copied_text: String,
 }
 
 impl Draft {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const STAGES_MAX: usize = 128;
 const VARIABLES_MAX: usize = 256;
 const VALUE_BYTES_MAX: usize = 512;
+const CONFIG_FILES_MAX: usize = 8;
 const NESTING_MAX: usize = 8;
 
 type Variables = BTreeMap<String, String>;
@@ -24,6 +25,9 @@ pub(crate) struct Stage {
     /// Its `ENV`. A variable of the base image stays `$NAME` in a value.
     pub(crate) env: Variables,
     pub(crate) volumes: BTreeSet<String>,
+    pub(crate) working_dir: Option<String>,
+    /// The configuration files that it copies from the context.
+    pub(crate) config_files: BTreeSet<String>,
     args: Variables,
 }
 
@@ -68,6 +72,16 @@ impl Stage {
         match instruction.keyword.as_str() {
             "ENTRYPOINT" => self.entrypoint = Some(command()),
             "CMD" => self.command = Some(command()),
+            "WORKDIR" => {
+                let path = join(self.working_dir.as_deref().unwrap_or("/"), &self.expand(text));
+                self.working_dir = Some(path).filter(|path| path.len() <= VALUE_BYTES_MAX);
+            }
+            "COPY" | "ADD" if !instruction.flags.iter().any(|flag| flag.starts_with("--from")) => {
+                let is_config = |path: &&str| path.ends_with(".conf") || path.ends_with(".cnf");
+                let room = CONFIG_FILES_MAX - self.config_files.len();
+                let sources = words(text).take(words(text).count().saturating_sub(1));
+                self.config_files.extend(sources.filter(is_config).take(room).map(str::to_owned));
+            }
             _ if self.env.len() + self.args.len() + self.volumes.len() >= VARIABLES_MAX => {}
             "ARG" => {
                 for word in words(text).take(VARIABLES_MAX) {

@@ -128,7 +128,7 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
         let _ = writeln!(text, "schedule = \"{schedule}\"");
     }
     if service.public && matches!(service.protocol, Protocol::Http | Protocol::Http2) {
-        text += "public = true\n";
+        text += if service.primary { "public = true\nprimary = true\n" } else { "public = true\n" };
     }
     if !service.calls.is_empty() {
         let _ = writeln!(text, "calls = {}", list(&service.calls));

@@ -23,6 +23,9 @@ const SKIPPED: &[&str] = &[
     "staticfiles",
 ];
 const UPLOAD_FOLDERS: &[&str] = &["/uploads/", "/upload/", "/media/", "/attachments/", "/storage/app/"];
+/// The files by which the data folders of PostgreSQL, MySQL, MongoDB and Redis are known.
+const SERVER_FILES: &[&str] =
+    &["postmaster.pid", "ibdata1", "WiredTiger.wt", "dump.rdb", "appendonly.aof.manifest"];
 /// How a SQLite database begins, and its write-ahead log.
 const SQLITE_HEADERS: [&[u8]; 2] = [b"SQLite format 3\0", b"\x37\x7f\x06"];
 
@@ -70,6 +73,10 @@ impl EphemeralData {
                 path: path.trim_end_matches("-wal").to_owned(),
             });
         }
+        let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
+        if SERVER_FILES.contains(&name) {
+            return Some(Self { kind: "a database in", path: format!("{folder}/") });
+        }
         // The folder, because the names of uploads are their users'.
         let end =
             UPLOAD_FOLDERS.iter().find_map(|name| Some(format!("/{path}").find(name)? + name.len() - 1))?;
@@ -102,6 +109,7 @@ mod tests {
             ("media/2027/a.png", b"a", Some("media/")),
             ("public/uploads/a", b"a", Some("public/uploads/")),
             ("uploads/.keep", b"", None),
+            ("var/lib/redis/dump.rdb", b"REDIS0011", Some("var/lib/redis/")),
             ("app.log", b"a", None),
             (".cache/index.db", SQLITE_HEADERS[0], None),
         ] {

@@ -3,7 +3,7 @@
 use super::project::Project;
 use super::secret_table::is_marker;
 use super::variables::Place;
-use super::{Draft, keys};
+use super::{Draft, images, keys};
 use crate::app::{Container, Origin, dockerfile_path};
 use crate::dockerfile::Stage;
 use crate::notes::Notes;
@@ -64,6 +64,13 @@ fn read_build(mut fields: Fields, draft: &mut Draft, project: &mut Project<'_>, 
         .folder
         .read(&dockerfile_path(&build))
         .map(|text| Stage::read(&text, &build).unwrap_or_default());
+    for stage in draft.dockerfile.iter().filter(|stage| images::data_folder(&stage.base_image).is_some()) {
+        let texts = stage
+            .config_files
+            .iter()
+            .filter_map(|file| project.folder.read(&format!("{}/{file}", build.context)));
+        draft.copied_text = Vec::from_iter(texts).join("\n");
+    }
     if draft.dockerfile.is_some() {
         draft.service.container = Some(Container::Build(build));
     } else if project.deployed.is_some() {

@@ -6,14 +6,38 @@ use crate::app::Volume;
 use crate::folder::{is_within, join};
 use crate::notes::Notes;
 
-/// The options by which PostgreSQL, MySQL and MongoDB are given another data folder.
-const FOLDER_OPTIONS: [&str; 3] = ["-D", "--datadir", "--dbpath"];
+/// The options by which PostgreSQL, MySQL, MongoDB and Redis are given another data folder.
+const FOLDER_OPTIONS: [&str; 4] = ["-D", "--datadir", "--dbpath", "--dir"];
+/// The same in the configuration files of the first three.
+const FOLDER_KEYS: [&str; 3] = ["data_directory", "datadir", "dbPath"];
 
-/// The data folder that a database's command names.
-fn named_in_command(draft: &Draft) -> Option<String> {
-    let words: Vec<&str> = draft.effective_words().flat_map(|word| word.split([' ', '='])).collect();
-    let is_folder = |pair: &&[&str]| FOLDER_OPTIONS.contains(&pair[0]) && pair[1].starts_with('/');
-    words.windows(2).rfind(is_folder).map(|pair| join("/", pair[1]))
+/// The data folder that a database's settings name.
+fn configured_folder(draft: &Draft) -> Option<String> {
+    // A mounted SQL script can have a column `dir`.
+    let (is_redis, is_absolute) = (ports::is_redis(draft), |path: &&str| path.starts_with('/'));
+    let keys = if is_redis { &["dir"][..] } else { &FOLDER_KEYS };
+    let words = Vec::from_iter(draft.effective_words().flat_map(|word| word.split([' ', '='])));
+    let of_command = words.windows(2).rfind(|pair| FOLDER_OPTIONS.contains(&pair[0])).map(|pair| pair[1]);
+    let lines = draft.copied_text.lines().chain(draft.mounted_text.lines());
+    let of_file = lines.rev().find_map(|line| {
+        let mut words = line.split([' ', '\t', '=', ':', '"', '\'']).filter(|word| !word.is_empty());
+        words.next().filter(|key| keys.contains(key)).and_then(|_| words.next())
+    });
+    if !is_redis {
+        return [of_command, of_file, draft.variable("PGDATA")]
+            .into_iter()
+            .flatten()
+            .find(is_absolute)
+            .map(|path| join("/", path));
+    }
+    let named = of_command.or(of_file);
+    // Redis writes into its working directory.
+    let of_stage = draft.dockerfile.as_ref().and_then(|stage| stage.working_dir.as_deref());
+    let working_dir = draft.service.settings.working_dir.as_deref().or(of_stage);
+    match named.filter(is_absolute) {
+        Some(path) => Some(join("/", path)),
+        None => working_dir.map(|folder| join(folder, named.unwrap_or("."))),
+    }
 }
 
 pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
@@ -29,12 +53,12 @@ fn add_volumes(draft: &mut Draft, notes: &mut Notes) {
     let declared = draft.dockerfile.as_ref().map(|stage| stage.volumes.clone()).unwrap_or_default();
     let is_store = ports::of_store(draft).is_some();
     if let Some(folder) = draft.base_image().filter(|_| is_store).as_deref().and_then(images::data_folder) {
-        let own = named_in_command(draft).or_else(|| draft.variable("PGDATA").map(|path| join("/", path)));
+        let own = configured_folder(draft);
         match own.filter(|own| !is_within(own, folder.path) || !folder.is_certain) {
             Some(own) if mounts(draft).any(|mounted| is_within(&own, mounted)) => {}
             Some(own) => {
                 let path = declared.iter().find(|path| is_within(&own, path)).unwrap_or(&own);
-                add_volume(draft, path, !own.contains('$'), notes);
+                add_volume(draft, path, !own.contains('$') && !is_within(&own, "/tmp"), notes);
             }
             // A volume above the folder does not help, since the engine mounts an anonymous one over it.
             None if mounts(draft).any(|mounted| is_within(mounted, folder.path)) => {}
@@ -66,7 +90,8 @@ fn add_volume(draft: &mut Draft, path: &str, is_certain: bool, notes: &mut Notes
     let (line, key) = (service.line, draft.key_of("volumes"));
     let is_uploaded = service.settings.mounts.iter().any(|mount| mount.path == path);
     if is_uploaded || !is_certain || service.volumes.iter().any(|volume| volume.owner.is_some()) {
-        let what = "unlike under Compose, its data is lost at each restart: give it a volume at its image's `VOLUME`";
+        let what =
+            "unlike under Compose, its data is lost at each restart: give it a volume where it keeps that";
         return notes.lost(line, &key, what);
     }
     notes.assumed(line, &key, format!("it gets a volume at {path}, where it keeps its data"));

@@ -232,6 +232,9 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     });
     let (key, service) = (draft.key_of("ports"), &mut draft.service);
     service.has_one_region |= store.is_some();
+    if service.primary && !ports.iter().any(|port| port.reach == Reach::Everybody && port.may_be_http()) {
+        notes.todo(service.line, &key, "`x-atoll-primary` needs a published HTTP port");
+    }
     let Some((main, further)) = ports.split_first() else { return };
     let is_http = store.is_none() && main.may_be_http() && (draft.gets_http || main.reach != Reach::Services);
     let protocol = |port: &Port| if port.is_udp { Protocol::Udp } else { Protocol::Tcp };

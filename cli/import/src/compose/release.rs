@@ -128,7 +128,7 @@ fn whole_command(job: &Draft) -> Option<Vec<String>> {
     } else {
         let stage = job.dockerfile.clone()?;
         let args = Some(settings.args.clone()).filter(|args| !args.is_empty());
-        let args = args.or(stage.command.map(|command| command.run));
+        let args = args.or_else(|| stage.command.map(|command| command.run));
         [stage.entrypoint.map(|command| command.run).unwrap_or_default(), args.unwrap_or_default()].concat()
     };
     (!words.is_empty()).then_some(words)

@@ -6,7 +6,7 @@ use super::secret_table::{Secret, SecretTable, is_marker};
 use crate::SecretValues;
 use crate::app::{Container, Probe, Setting};
 use crate::notes::Notes;
-use crate::secrets::{BUILD_ARGUMENT, is_secret, is_secret_as_a_whole};
+use crate::secrets::{is_secret, is_secret_as_a_whole};
 use atoll_model::{AppName, VariableTemplate};
 use std::collections::BTreeSet;
 
@@ -24,6 +24,11 @@ const BEFORE_PASSWORD: [&str; 8] = [
 
 /// Maximum number of secrets whose copies are looked for, since each takes a pass over the file.
 const SEARCHED_MAX: usize = 1_000;
+/// Maximum lines of one secret that are looked for on their own.
+const SEARCHED_LINES_MAX: usize = 8;
+
+const SECRET_IN_ARGUMENT: &str = "this build argument has the value of one of the file's secrets, and would stay in the \
+    image: take it out, or give the build the secret with `build.secrets` in a manifest";
 
 /// How scripts in Python, JavaScript, Ruby and PHP read a variable.
 const ENVIRONMENT_LOOKUPS: [&str; 6] =
@@ -96,7 +101,7 @@ fn refuse_build_arguments(draft: &mut Draft, known: &[Spelling], notes: &mut Not
     build.args.retain(|name, text| {
         let is_copy = known.iter().any(|spelling| text.contains(&spelling.value));
         if is_copy {
-            notes.todo(draft.service.line, &format!("{path}.{name}"), BUILD_ARGUMENT);
+            notes.todo(draft.service.line, &format!("{path}.{name}"), SECRET_IN_ARGUMENT);
         }
         !is_copy
     });
@@ -109,7 +114,7 @@ struct Spelling {
     name: String,
 }
 
-/// A value as other places spell it: without the line end of its file, in a URL, in JSON, or in a shell's quotes.
+/// A value as other places spell it: line by line, in a URL, in JSON, or in a shell's quotes.
 fn spellings(value: &str) -> BTreeSet<String> {
     let plain = value.trim_end_matches(['\r', '\n']);
     let escaped = |is_special: fn(char) -> bool, escape: fn(char) -> String| -> String {
@@ -118,9 +123,10 @@ fn spellings(value: &str) -> BTreeSet<String> {
     let is_reserved = |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~".contains(char);
     let is_reserved_in_scripts =
         |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~!*'()".contains(char);
-    BTreeSet::from([
+    let mut spellings = BTreeSet::from([
         value.to_owned(),
         plain.to_owned(),
+        escaped(is_reserved, |char| format!("%{:02X}", u32::from(char))).replace("%20", "+"),
         escaped(is_reserved, |char| format!("%{:02X}", u32::from(char))),
         escaped(is_reserved, |char| format!("%{:02x}", u32::from(char))),
         escaped(is_reserved_in_scripts, |char| format!("%{:02X}", u32::from(char))),
@@ -128,7 +134,9 @@ fn spellings(value: &str) -> BTreeSet<String> {
         escaped(|char| "\"\\$`".contains(char), |char| format!("\\{char}")),
         plain.replace('\'', r"'\''"),
         plain.replace('\'', "''"),
-    ])
+    ]);
+    spellings.extend(plain.lines().take(SEARCHED_LINES_MAX).map(|line| line.trim().to_owned()));
+    spellings
 }
 
 /// The secrets whose copies are hidden, longest first. A password such as `postgres` is also the name of other things.

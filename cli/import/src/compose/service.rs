@@ -62,6 +62,7 @@ pub(super) fn read(
     commands::read(&mut fields, &mut draft)?;
     process(&mut fields, &mut draft, notes);
     ports::read(&mut fields, &mut draft, notes);
+    draft.service.primary = fields.flag("x-atoll-primary") == Some(true);
     health::read(&mut fields, &mut draft, notes);
     order::read(&mut fields, &mut draft, notes);
     network(&mut fields, &mut draft, notes);

@@ -347,15 +347,19 @@ fn a_built_database_gets_volumes_where_its_dockerfile_keeps_data() {
         ("FROM postgres:17\nARG D=/pg\nENV A=b PGDATA=$D/data", ".", "/pg/data"),
         ("FROM postgres:17\nENV PGDATA /pg/data\nVOLUME [\"/pg\"]", ".", "/pg"),
         ("FROM postgres:17\nCMD [\"postgres\", \"-D\", \"/d\"]", ".", "/d"),
+        ("FROM redis\nWORKDIR /var/lib\nWORKDIR redis", ".", "/var/lib/redis"),
+        ("FROM redis\nCOPY r.conf /etc/\nCMD redis-server /etc/r.conf", ".", "/srv/r"),
+        ("FROM redis\nCMD redis-server --dir /r", ".", "/r"),
         ("FROM mariadb\nVOLUME /binlog", ".", "/var/lib/mysql /binlog"),
     ] {
-        let (manifest, _) =
-            deployed(&format!("services: {{ db: {{ build: {build} }} }}"), &[("Dockerfile", dockerfile)]);
+        let files = [("Dockerfile", dockerfile), ("r.conf", "# dir /old\ndir \"/srv/r\"\n")];
+        let (manifest, _) = deployed(&format!("services: {{ db: {{ build: {build} }} }}"), &files);
         let paths = service(&manifest, "db").volumes.iter().map(atoll_model::Volume::path_in_container);
         assert_eq!(Vec::from_iter(paths).join(" "), expected, "{dockerfile}");
     }
     for (dockerfile, note) in [
         ("FROM postgres:17\nENV PGDATA=/pg/$PG_MAJOR", "lost at each restart"),
+        ("FROM redis\nCMD redis-server --dir /tmp", "lost at each restart"),
         ("FROM python:3\nVOLUME /uploads", "`VOLUME /uploads` is emptied"),
     ] {
         let (manifest, import) = deployed("services: { a: { build: . } }", &[("Dockerfile", dockerfile)]);
@@ -380,6 +384,16 @@ fn a_public_service_speaks_http_until_its_successor_serves() {
         let (manifest, _) = imported(&text, &[], Some(&before));
         assert_eq!((port(&manifest, "app"), service(&manifest, "app").public), (expected, false), "{app}");
     }
+}
+
+#[test]
+fn a_published_service_can_be_primary() {
+    let text = "services: { a: { image: a, ports: [80], x-atoll-primary: true }, b: { image: b, x-atoll-primary: true } }";
+    let (manifest, import) = deployed(text, &[]);
+    assert!(
+        service(&manifest, "a").primary
+            && to_do(&import) == ["`x-atoll-primary` needs a published HTTP port"]
+    );
 }
 
 #[test]

@@ -22,6 +22,17 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+/// The variables that the images of databases read only when they create their data.
+const INITIAL_PASSWORDS: [&str; 7] = [
+    "POSTGRES_PASSWORD",
+    "MYSQL_PASSWORD",
+    "MYSQL_ROOT_PASSWORD",
+    "MARIADB_PASSWORD",
+    "MARIADB_ROOT_PASSWORD",
+    "MONGO_INITDB_ROOT_PASSWORD",
+    "RABBITMQ_DEFAULT_PASS",
+];
+
 /// What a deploy does besides sending the manifest. For `atoll.toml`, that is nothing.
 #[derive(Debug, Default)]
 pub(super) struct Preparation {
@@ -285,7 +296,10 @@ impl Preparation {
             let is_changed = |secret: &SecretView| {
                 self.stored.get(&secret.name).is_some_and(|version| *version != secret.version)
             };
-            self.has_changed_secrets = decode::<SecretsResponse>(&answer)?.secrets.iter().any(is_changed);
+            let mut changed = decode::<SecretsResponse>(&answer)?.secrets;
+            changed.retain(is_changed);
+            self.has_changed_secrets = !changed.is_empty();
+            self.note_initial_passwords(app, &changed);
             out::note(&format!(
                 "{name}  secrets set: {}",
                 Vec::from_iter(values.keys().map(String::as_str)).join(", ")
@@ -301,6 +315,26 @@ impl Preparation {
             self.started.push(service.to_string());
         }
         Ok(())
+    }
+
+    /// Warns of a changed password that a database with data ignores, while its clients use it.
+    fn note_initial_passwords(&self, app: &CompiledApp, changed: &[SecretView]) {
+        let with_data = app
+            .services
+            .iter()
+            .filter(|(name, spec)| !spec.volumes.is_empty() && !self.start_first.contains(name));
+        for (name, spec) in with_data {
+            for (variable, reference) in &spec.secrets {
+                let is_changed = changed.iter().any(|secret| secret.name == reference.secret.as_str());
+                if is_changed && INITIAL_PASSWORDS.contains(&variable.trim_end_matches("_FILE")) {
+                    out::note(&format!(
+                        "warning: {variable} has changed, but `{name}` reads that only when its volume is empty: clients with \
+                         the new password are refused until you set it in the database too; to go back, deploy the \
+                         previous value"
+                    ));
+                }
+            }
+        }
     }
 
     /// Says what a failed deploy does not take back.

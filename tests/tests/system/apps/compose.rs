@@ -254,4 +254,9 @@ fn databases_get_their_passwords_and_their_migration() {
     let _deployed =
         platform.atoll().run_in(&folder, &["deploy", "-f", "compose.yaml", "--leave-data"]).expect_code(0);
     assert_eq!(sh("stores/db", "psql -U postgres -Atc 'select count(*) from migrated'"), "0\n");
+
+    let changed = fs::read_to_string(folder.join("compose.yaml")).unwrap().replace("spelled-out", "another");
+    fs::write(folder.join("compose.yaml"), changed).unwrap();
+    let output = platform.atoll().run_in(&folder, &["deploy", "-f", "compose.yaml", "--no-wait"]);
+    assert!(output.stderr.contains("`db` reads that only when its volume is empty"), "{output:?}");
 }

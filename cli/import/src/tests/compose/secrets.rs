@@ -79,12 +79,12 @@ fn every_copy_of_a_distinctive_password_is_hidden() {
 
 #[test]
 fn a_copy_is_hidden_in_each_spelling_and_keeps_its_value() {
-    for copy in [r#"Mark3r"@x"#, "Mark3r%22%40x", r#"Mark3r\"@x"#] {
+    for copy in [r#"Mark3r" @x"#, "Mark3r%22%20%40x", "Mark3r%22+%40x", r#"Mark3r\" @x"#] {
         let text = format!(
             "secrets: {{ key: {{ file: key.txt }} }}\nservices:\n  a: {{ image: a, secrets: [key], \
              environment: {{ CFG: 'x {copy}' }} }}"
         );
-        let (_, import) = deployed(&text, &[("key.txt", "Mark3r\"@x\n")]);
+        let (_, import) = deployed(&text, &[("key.txt", "Mark3r\" @x\n")]);
         assert!(!import.manifest.contains("Mark3r") && to_do(&import).is_empty(), "{}", import.manifest);
         assert!(import.secrets.values.values().any(|value| value == copy), "{copy}");
     }
