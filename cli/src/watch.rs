@@ -174,7 +174,10 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
                  `atoll status {app}` shows why it does not"
             )));
         }
-        wait_for_status(api, &path, |status| status.is_none_or(|status| has_previous_secrets(&status))).await;
+        wait_for_status(api, &path, |status| {
+            status.is_none_or(|status| has_previous_secrets(&status, deploy))
+        })
+        .await;
         // It may have been cancelled in the midst of a handover, or the service was down before.
         return Err(match api.get_as(&path).await.is_ok_and(|status| has_service_down(&status)) {
             true => {
@@ -189,8 +192,8 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     let are_back = |status: AppStatus| {
         !status.services.is_empty()
             && served_by(deploy, &status).is_empty()
-            && has_previous_secrets(&status)
-            && stopped.iter().all(|service| is_back(&status, service))
+            && has_previous_secrets(&status, deploy)
+            && stopped.iter().all(|service| is_back(&status, service, deploy))
     };
     if wait_for_status(api, &path, |status| status.is_some_and(are_back)).await {
         return Err(failure
@@ -198,7 +201,7 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     }
     failure.exit = Exit::NotRolledBack;
     Err(failure.fix(format!(
-        "{names} was stopped, and its previous revision does not run again yet; `atoll status {app}` shows why"
+        "{names} was stopped, and not all that ran before runs again yet; `atoll status {app}` shows why"
     )))
 }
 
@@ -264,9 +267,9 @@ fn has_undone_secret(service: &ServiceView) -> bool {
 }
 
 /// Whether the services that return to a secret's previous value run again.
-fn has_previous_secrets(status: &AppStatus) -> bool {
+fn has_previous_secrets(status: &AppStatus, deploy: &DeployStatus) -> bool {
     let mut returning = status.services.iter().filter(|service| has_undone_secret(service));
-    returning.all(|service| is_back(status, &service.service))
+    returning.all(|service| is_back(status, &service.service, deploy))
 }
 
 /// Whether a service has no healthy instance in a region where it should run.
@@ -276,12 +279,14 @@ fn has_service_down(status: &AppStatus) -> bool {
 }
 
 /// Whether a service has all its instances, in the revision that it should run.
-fn is_back(status: &AppStatus, name: &str) -> bool {
+fn is_back(status: &AppStatus, name: &str, deploy: &DeployStatus) -> bool {
     status.services.iter().filter(|service| service.service == name).all(|service| {
         let wanted: u64 = service.regions.values().map(|region| u64::from(region.wanted)).sum();
         let serves = |one: &&InstanceView| {
-            let is_current = one.service == name && Some(&one.revision) == service.revision.as_ref();
-            is_current && one.state == InstanceState::Healthy && !one.draining
+            // An instance keeps its revision through a change that needs no restart.
+            let is_current =
+                Some(&one.revision) == service.revision.as_ref() || one.placed_ms < deploy.started_ms;
+            one.service == name && is_current && one.state == InstanceState::Healthy && !one.draining
         };
         status.instances.iter().filter(serves).count() as u64 >= wanted
     })
@@ -357,10 +362,18 @@ mod tests {
             json!({ "services": [{ "service": "db", "revision": "r-1", "regions": regions }],
                 "instances": [{ "service": "db", "revision": revision, "state": state }] })
         };
+        let deploy = |started_ms: u64| decode(&json!({ "started_ms": started_ms })).unwrap();
         for (revision, healthy, expected) in [("r-1", 1, true), ("r-2", 1, false), ("r-1", 0, false)] {
             let status = decode(&status(revision, healthy)).unwrap();
-            assert_eq!((is_back(&status, "db"), has_service_down(&status)), (expected, healthy == 0));
+            assert_eq!(
+                (is_back(&status, "db", &deploy(0)), has_service_down(&status)),
+                (expected, healthy == 0)
+            );
         }
+        assert!(
+            is_back(&decode(&status("r-0", 1)).unwrap(), "db", &deploy(1)),
+            "it is older than the deploy"
+        );
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn requests_and_connections_wait_while_volumes_change_hands() {
     // This one leaves data with which the previous revision does not start either.
     drop(platform.manifest("count", &counters(port, "MIGRATES = \"1\"")));
     let failed = meanwhile(&platform, &folder, &["deploy"], || {}).expect_code(4);
-    assert!(failed.stderr.contains("its previous revision does not run again yet"), "{failed:?}");
+    assert!(failed.stderr.contains("not all that ran before runs again yet"), "{failed:?}");
 }
 
 fn volumes_in(platform: &Platform, state: &str) -> Vec<Value> {
