@@ -81,11 +81,11 @@ pub(crate) use start::StartedDeploy;
 use crate::domains::certificates::Certificates;
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
 use crate::state::store::objects::{
-    App, AppPurges, Cause, Deploy, DeployState, Job, KeptLine, Placement, Revision, Service,
+    App, AppPurges, Cause, Deploy, DeployState, Job, KeptLine, Placement, Revision, Service, ServiceChange,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
-use atoll_model::{AppName, ClusterName, Kind, ObjectId, OrgName, RevisionId};
+use atoll_model::{AppName, ClusterName, Kind, ObjectId, OrgName, RevisionId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -153,28 +153,10 @@ pub(crate) fn promote(
     deploy: &ObjectId,
 ) -> Result<(), StoreError> {
     let Some(mut deploy) = running(change, org, deploy) else { return Ok(()) };
-    for service in deploy.services.iter() {
-        let tail = format!("{}/{}/{}", deploy.org, deploy.app, service.0);
-        if let Some(mut stored) = change.get_raw::<Service>(&tail) {
-            if release::is_released(&stored, service.1.to.as_ref()) {
-                release::begin_steps(&mut stored, context.now_ms);
-            } else {
-                if stored.current != service.1.to {
-                    release::begin_pages(&mut stored, context.now_ms);
-                }
-                if service.1.to.is_none() {
-                    // Nothing of a service stays that the app no longer has.
-                    (stored.kept, stored.release) = (Vec::new(), None);
-                    stored.pages.clear();
-                }
-                if stored.current != service.1.to {
-                    stored.scheduled_ms = Some(context.now_ms);
-                }
-                stored.target.clone_from(&service.1.to);
-                stored.current.clone_from(&service.1.to);
-                forget_scale_out_of_bounds(change, &mut stored);
-            }
-            change.put(&stored)?;
+    let former_primary = host_names::former_primary(change, &deploy);
+    for (name, service) in &deploy.services {
+        if service.to.is_some() || former_primary.as_ref() != Some(name) {
+            promote_service(change, &deploy, (name, service), context.now_ms)?;
         }
     }
     let hosts = change.get::<App>(AppKey(org, &deploy.app)).map(|app| app.hosts).unwrap_or_default();
@@ -187,12 +169,38 @@ pub(crate) fn promote(
     deploy.state_ms = context.now_ms;
     // The app's new routes and host names apply from now on: what they lead to serves.
     change.put(&deploy)?;
-    host_names::move_custom_domains(change, &deploy)?;
     let published = records::publish(change, context, &deploy.org, &deploy.app)?;
     let purged = purge_replaced(change, &deploy, removes_guards, context.now_ms)?;
     (deploy.version, deploy.region_versions) = (published.global.max(purged), published.regions);
     tracing::info!(app = %deploy.app, deploy = %deploy.id, version = deploy.version, "instances are as wanted");
     change.put(&deploy)
+}
+
+fn promote_service(
+    change: &mut Change<'_>,
+    deploy: &Deploy,
+    (name, ServiceChange { to, .. }): (&ServiceName, &ServiceChange),
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let stored = change.get_raw::<Service>(&format!("{}/{}/{name}", deploy.org, deploy.app));
+    let Some(mut stored) = stored else { return Ok(()) };
+    if release::is_released(&stored, to.as_ref()) {
+        release::begin_steps(&mut stored, now_ms);
+        return change.put(&stored);
+    }
+    if stored.current != *to {
+        release::begin_pages(&mut stored, now_ms);
+        stored.scheduled_ms = Some(now_ms);
+    }
+    if to.is_none() {
+        // Nothing of a service stays that the app no longer has.
+        (stored.kept, stored.release) = (Vec::new(), None);
+        stored.pages.clear();
+    }
+    stored.target.clone_from(to);
+    stored.current.clone_from(to);
+    forget_scale_out_of_bounds(change, &mut stored);
+    change.put(&stored)
 }
 
 /// Purges what a rollback has taken back, and what a release has taken over from: its clients have had the new responses,
@@ -255,20 +263,16 @@ pub(crate) fn finish(
             None => Ok(()),
         };
     }
-    close_former_primary(change, context, &deploy)?;
+    end_handover(change, context, &deploy)?;
     collect(change, &deploy.org, &deploy.app)
 }
 
-/// Closes a service to edges that was open only until they knew its successor.
-fn close_former_primary(
-    change: &mut Change<'_>,
-    context: &Context,
-    deploy: &Deploy,
-) -> Result<(), StoreError> {
-    match host_names::former_primary(change, deploy) {
-        Some(_) => records::publish(change, context, &deploy.org, &deploy.app).map(drop),
-        None => Ok(()),
-    }
+/// Removes or closes the service that has served only until all edges knew its successor. The deploy has just ended.
+fn end_handover(change: &mut Change<'_>, context: &Context, deploy: &Deploy) -> Result<(), StoreError> {
+    let Some(name) = host_names::former_primary(change, deploy) else { return Ok(()) };
+    let removal = deploy.services.get(&name).filter(|service| service.to.is_none());
+    removal.map_or(Ok(()), |removal| promote_service(change, deploy, (&name, removal), context.now_ms))?;
+    records::publish(change, context, &deploy.org, &deploy.app).map(drop)
 }
 
 /// Ends a deploy that failed. If instances were still being replaced, every service goes back to what it ran before.
@@ -299,7 +303,7 @@ pub(crate) fn fail(
         previous_secrets::unstage(change, &deploy)?;
         release_commands::after_undo(change, context, None, &deploy)?;
     } else {
-        close_former_primary(change, context, &deploy)?;
+        end_handover(change, context, &deploy)?;
     }
     collect(change, &deploy.org, &deploy.app)
 }

@@ -99,12 +99,13 @@ impl DeployOptions {
     ) -> Result<CompiledApp, DeployRejection> {
         let with_primary = |app| host_names::keep_primary(change, org, app);
         match (&self.service, self.preview_ttl_ms) {
-            (Some(service), _) => effect::only(change, org, &app, service).map(with_primary),
+            (Some(service), _) => effect::only(change, org, &app, service).and_then(with_primary),
             (None, Some(_)) => {
                 preview::check_name(change, org, &app.app)?;
-                preview::check(&app).map(|()| preview::adapt(context, with_primary(app)))
+                preview::check(&app)?;
+                Ok(preview::adapt(context, with_primary(app)?))
             }
-            (None, None) => Ok(with_primary(app)),
+            (None, None) => with_primary(app),
         }
     }
 }
@@ -295,7 +296,7 @@ pub(super) async fn deploy(
             preconditions.check(|| entity_tag(change, &org, &app))?;
             let compiled = options.of(change, &context, &org, compiled)?;
             let changes = plan_changes(change, &context, &org, &compiled)?;
-            warnings.extend(host_names::warnings(&changes));
+            warnings.extend(host_names::changes::warnings(&changes));
             let plan = Plan {
                 changes,
                 limits: protection::limit_bounds(&world, &compiled),
@@ -330,7 +331,7 @@ pub(super) async fn deploy(
             return Err(Problem::conflict("not-a-preview", "Not a preview", what));
         }
         let planned = plan_changes(change, &context, &caller.org, &compiled)?;
-        warnings.extend(host_names::warnings(&planned));
+        warnings.extend(host_names::changes::warnings(&planned));
         // A preview's data is disposable.
         if !options.leave_data && !is_preview {
             volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;

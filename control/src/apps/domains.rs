@@ -140,7 +140,7 @@ pub(crate) fn add(
                 change.put(&CertificateOrder { failures: 0, next_ms: 0, error: None, ..order })?;
             }
             // An uploaded certificate stays until the CA has issued another one.
-            Domain { managed: true, cluster: cluster.clone(), way, ..known }
+            Domain { managed: true, cluster: cluster.clone(), first_primary: None, way, ..known }
         }
     };
     change.put(&stored)?;

@@ -1,13 +1,17 @@
 //! The host names of public services in the platform's zone, and how they pass from one service to another.
 
-use super::plan::PlannedChange;
-use super::{domain_ownership, records, routes};
+pub(crate) mod changes;
+pub(super) mod custom_domains;
+
+use super::fault::Fault;
+use super::records;
+use super::rejection::DeployRejection;
+use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Deploy, DeployState, Domain, Revision, Service};
-use crate::state::store::{Change, StoreError};
+use crate::state::store::objects::{Deploy, DeployState, Revision, Service};
 use atoll_model::app::{CompiledApp, host_labels, primary_service};
-use atoll_model::{AppName, ClusterName, OrgName, ServiceName, ServiceSpec};
-use std::collections::{BTreeMap, BTreeSet};
+use atoll_model::{AppName, OrgName, ServiceName, ServiceSpec};
+use std::collections::BTreeMap;
 
 type Specs = BTreeMap<ServiceName, ServiceSpec>;
 
@@ -38,9 +42,13 @@ pub(super) fn wanted_primary(
     specs.remove_entry(&primary_service(&specs)?.clone())
 }
 
-/// A service that a deploy removes keeps its target until the others serve, and is left out here.
 fn wanted_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
-    let deploy = records::latest_deploy(change, org, app).filter(is_running);
+    let deploy = records::latest_deploy(change, org, app).filter(|deploy| !deploy.state.is_final());
+    specs_after(change, org, app, deploy.as_ref())
+}
+
+/// A service that a deploy removes keeps its target until the others serve, and is left out here.
+fn specs_after(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Option<&Deploy>) -> Specs {
     let is_removed = |name| deploy.iter().any(|it| it.services.get(name).is_some_and(|one| one.to.is_none()));
     let services = change.list::<Service>(&format!("{org}/{app}/"));
     let kept = services.iter().filter(|service| !is_removed(&service.cluster.service));
@@ -48,10 +56,10 @@ fn wanted_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
         .collect()
 }
 
-/// The services as they were before a deploy; without one, as they are wanted.
-fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Option<&Deploy>) -> Specs {
+/// The services as they were before a deploy.
+fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: &Deploy) -> Specs {
     let spec = |service: Service| {
-        let changed = deploy.and_then(|deploy| deploy.services.get(&service.cluster.service));
+        let changed = deploy.services.get(&service.cluster.service);
         let id = changed.map_or(service.target.as_ref(), |changed| changed.from.as_ref())?;
         let revision = change.get::<Revision>(RevisionKey(&service.cluster, id))?;
         Some((service.cluster.service, revision.spec))
@@ -61,7 +69,10 @@ fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Opt
 
 /// The services whose names are served, also while a deploy runs.
 fn standing_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
-    previous_specs(change, org, app, records::latest_deploy(change, org, app).filter(is_running).as_ref())
+    match records::latest_deploy(change, org, app).filter(is_running) {
+        Some(deploy) => previous_specs(change, org, app, &deploy),
+        None => wanted_specs(change, org, app),
+    }
 }
 
 fn is_running(deploy: &Deploy) -> bool {
@@ -73,6 +84,11 @@ fn is_running(deploy: &Deploy) -> bool {
 pub(super) struct HostNames(BTreeMap<String, ServiceName>);
 
 impl HostNames {
+    /// The names while no deploy runs.
+    fn settled(app: &AppName, specs: &Specs, zone: &str) -> Self {
+        Self(domain_of(app, specs, zone).into_iter().map(|(service, domain)| (domain, service)).collect())
+    }
+
     /// The names that edges serve now. `specs` are the services as they are published.
     ///
     /// A name stays with its service until a deploy's instances serve, so that no request goes to a service that is
@@ -84,12 +100,15 @@ impl HostNames {
         deploy: Option<&Deploy>,
         specs: &Specs,
     ) -> Self {
-        let by_name = |specs: &Specs| -> BTreeMap<String, ServiceName> {
-            domain_of(app, specs, zone).into_iter().map(|(service, domain)| (domain, service)).collect()
+        let by_name = |specs: &Specs| Self::settled(app, specs, zone).0;
+        let Some(deploy) = deploy.filter(|deploy| !deploy.state.is_final()) else {
+            return Self(by_name(specs));
         };
-        let Some(deploy) = deploy.filter(|deploy| is_running(deploy)) else { return Self(by_name(specs)) };
-        let wanted = by_name(&wanted_specs(change, org, app));
-        let mut previous = by_name(&previous_specs(change, org, app, Some(deploy)));
+        let wanted = by_name(&specs_after(change, org, app, Some(deploy)));
+        if !is_running(deploy) {
+            return Self(wanted);
+        }
+        let mut previous = by_name(&previous_specs(change, org, app, deploy));
         previous.retain(|domain, service| {
             let has_successor = wanted.contains_key(domain);
             specs.get(service).is_some_and(|spec| spec.public || (has_successor && spec.protocol.is_http()))
@@ -103,130 +122,55 @@ impl HostNames {
         self.0.iter().filter(move |(_, owner)| *owner == service).map(|(domain, _)| domain)
     }
 
-    pub(super) fn contains(&self, domain: &str) -> bool {
-        self.0.contains_key(domain)
+    pub(super) fn service_of(&self, domain: &str) -> Option<&ServiceName> {
+        self.0.get(domain)
     }
 }
 
-/// The service that has just passed the app's name on. It stays open to edges until all of them know that.
+/// The service that passes the app's name on, and is no longer public. It keeps serving until all edges know that.
 pub(super) fn former_primary(change: &Change<'_>, deploy: &Deploy) -> Option<ServiceName> {
     let (org, app) = (&deploy.org, &deploy.app);
-    let (previous, wanted) = (previous_specs(change, org, app, Some(deploy)), wanted_specs(change, org, app));
-    succession(&previous, &wanted, &BTreeSet::new()).map(|(former, _)| former.clone())
+    let (previous, wanted) =
+        (previous_specs(change, org, app, deploy), specs_after(change, org, app, Some(deploy)));
+    let is_private = |name: &&ServiceName| wanted.get(*name).is_none_or(|spec| !spec.public);
+    primary_service(&wanted)?;
+    primary_service(&previous).filter(is_private).cloned()
 }
 
-/// Leaves the app's own name with its service if a further public service would take it away from both.
+/// Chooses the primary service if the app would otherwise lose its own name, although it has public services: the one
+/// that has the name, or else the only one that becomes public.
 ///
-/// COMPAT(3a0bc0ae): before `manifest = 2` the service is renamed, and [`warnings`] says so.
-pub(crate) fn keep_primary(change: &Change<'_>, org: &OrgName, mut app: CompiledApp) -> CompiledApp {
-    let is_manifest_2 = app.services.values().any(|spec| spec.network_identity);
-    if is_manifest_2 && primary_service(&app.services).is_none() {
-        let standing = standing_specs(change, org, &app.app);
-        let spec = primary_service(&standing).and_then(|name| app.services.get_mut(name));
-        if let Some(spec) = spec.filter(|spec| spec.public) {
-            spec.primary = true;
-        }
-    }
-    app
-}
-
-/// The primary service that edges no longer serve after a deploy, and the one that takes its place.
-fn succession<'s>(
-    previous: &'s Specs,
-    wanted: &'s Specs,
-    routed: &BTreeSet<ServiceName>,
-) -> Option<(&'s ServiceName, &'s ServiceName)> {
-    let former = primary_service(previous).filter(|name| !is_served(name, wanted, routed))?;
-    Some((former, primary_service(wanted)?))
-}
-
-fn is_served(name: &ServiceName, specs: &Specs, routed: &BTreeSet<ServiceName>) -> bool {
-    specs.get(name).is_some_and(|spec| spec.public || !spec.listeners.is_empty() || routed.contains(name))
-}
-
-/// Lets custom domains follow the app's own name, if their service no longer answers for them.
-pub(super) fn move_custom_domains(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
-    let (org, app) = (&deploy.org, &deploy.app);
-    let (previous, wanted) = (previous_specs(change, org, app, Some(deploy)), wanted_specs(change, org, app));
-    let routed = routes::hosts_of(change, org, app).published();
-    let Some((former, successor)) = succession(&previous, &wanted, &routed) else { return Ok(()) };
-    for domain in domain_ownership::of_app(change, org, app) {
-        if domain.own && domain.cluster.service == *former {
-            let cluster = ClusterName { service: successor.clone(), ..domain.cluster.clone() };
-            change.put(&Domain { cluster, ..domain })?;
-        }
-    }
-    Ok(())
-}
-
-/// Lists the domains that a deploy creates, leads to another service, or no longer serves.
-pub(super) fn changes(
+/// COMPAT(3a0bc0ae): before `manifest = 2` the name is lost, and a warning says so.
+pub(crate) fn keep_primary(
     change: &Change<'_>,
-    zone: &str,
     org: &OrgName,
-    app: &CompiledApp,
-) -> Vec<PlannedChange> {
-    let planned = |action: &str, name: &str, detail: String| PlannedChange {
-        action: action.to_owned(),
-        object: DOMAIN.to_owned(),
-        name: name.to_owned(),
-        detail,
-    };
-    let moved = |domain: &str, from: &ServiceName, to: &ServiceName| {
-        planned("update", domain, format!("moves from service {from} to {to}"))
-    };
-    let (standing, mut plan) = (standing_specs(change, org, &app.app), Vec::new());
-    let (before, after) = (domain_of(&app.app, &standing, zone), domain_of(&app.app, &app.services, zone));
-    for (name, domain) in &after {
-        match before.iter().find(|(_, known)| *known == domain) {
-            Some((former, _)) => plan.extend((former != name).then(|| moved(domain, former, name))),
-            None if change.get::<Domain>(&format!("{org}/{domain}")).is_some() => {}
-            None => plan.push(planned("create", domain, format!("for service {name}"))),
-        }
-    }
-    for (name, domain) in before.iter().filter(|(_, domain)| after.values().all(|kept| kept != *domain)) {
-        let detail = match after.get(name) {
-            Some(new) if primary_service(&standing) == Some(name) => {
-                format!("service {name} moves to {new}; with `primary = true`, it keeps its name")
-            }
-            Some(new) => format!("service {name} moves to {new}"),
-            None => format!("service {name} is no longer public"),
-        };
-        plan.push(planned(REMOVE, domain, detail));
-    }
-    let routes = app.hosts.iter().flat_map(|host| &host.routes);
-    let routed = routes.flat_map(|route| route.targets()).map(|(service, _)| service.clone()).collect();
-    let routed_before = routes::hosts_of(change, org, &app.app).published();
-    let succession = succession(&standing, &app.services, &routed);
-    for domain in domain_ownership::of_app(change, org, &app.app).iter().filter(|domain| domain.own) {
-        let name = &domain.cluster.service;
-        if let Some((_, successor)) = succession.filter(|(former, _)| *former == name) {
-            plan.push(moved(&domain.domain, name, successor));
-        } else if is_served(name, &standing, &routed_before) && !is_served(name, &app.services, &routed) {
-            let detail = format!(
-                "service {name} is no longer public; `atoll domains add` leads the domain to another one"
+    mut app: CompiledApp,
+) -> Result<CompiledApp, DeployRejection> {
+    let standing = standing_specs(change, org, &app.app);
+    let public = Vec::from_iter(app.services.iter().filter(|(_, spec)| spec.public).map(|(name, _)| name));
+    let is_needed =
+        is_manifest_2(&app.services) && primary_service(&app.services).is_none() && !public.is_empty();
+    let Some(former) = primary_service(&standing).filter(|_| is_needed) else { return Ok(app) };
+    let new =
+        Vec::from_iter(public.iter().filter(|name| standing.get(**name).is_none_or(|spec| !spec.public)));
+    let chosen = match new[..] {
+        _ if public.contains(&former) => former.clone(),
+        [only] => (*only).clone(),
+        _ => {
+            let names = Vec::from_iter(public.iter().map(|name| name.as_str())).join(", ");
+            let message = format!(
+                "the app would lose its address, which `{former}` has now: choose one of {names} with `primary = true`, \
+                 or in a Compose file with `x-atoll-primary: true`"
             );
-            plan.push(planned(REMOVE, &domain.domain, detail));
+            return Err(DeployRejection::Invalid(vec![Fault { field: "services".to_owned(), message }]));
         }
-    }
-    plan
+    };
+    app.services.entry(chosen).and_modify(|spec| spec.primary = true);
+    Ok(app)
 }
 
-const DOMAIN: &str = "domain";
-const REMOVE: &str = "remove";
-/// Maximum domains that are named in warnings; an app can have thousands.
-const WARNINGS_MAX: usize = 10;
-
-/// Names the domains of a plan that stop answering.
-pub(crate) fn warnings(plan: &[PlannedChange]) -> Vec<String> {
-    let mut removed = plan.iter().filter(|one| one.object == DOMAIN && one.action == REMOVE);
-    let named = removed.by_ref().take(WARNINGS_MAX);
-    let mut warnings =
-        Vec::from_iter(named.map(|one| format!("{} stops answering: {}", one.name, one.detail)));
-    let more = removed.count();
-    warnings
-        .extend((more > 0).then(|| format!("{more} more domains stop answering; `atoll plan` lists them")));
-    warnings
+fn is_manifest_2(specs: &Specs) -> bool {
+    specs.values().any(|spec| spec.network_identity)
 }
 
 #[cfg(test)]

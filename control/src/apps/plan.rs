@@ -68,7 +68,7 @@ pub(crate) fn plan_changes(
     for name in before.into_iter().filter_map(|(name, (_, spec))| spec.map(|_| name)) {
         plan.push(planned("remove", "service", name.to_string(), String::new()));
     }
-    plan.extend(host_names::changes(change, &context.zone, org, request));
+    plan.extend(host_names::changes::plan(change, &context.zone, org, request));
     let before = gives_way.and_then(|deploy| deploy.hosts_before);
     let hosts = before.or_else(|| stored.map(|stored| stored.hosts)).unwrap_or_default();
     for hosts::HostChange { action, name, detail } in hosts::changes(&hosts, &request.hosts) {

@@ -9,6 +9,7 @@ pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
 pub(crate) use placements::{displace, displace_job, drain, drain_job, place, place_job, republish};
 
+use super::host_names::custom_domains::PublicServices;
 use super::host_names::{self, HostNames};
 use super::{Context, edge_secrets, routes};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
@@ -66,10 +67,13 @@ pub(crate) fn publish(
     reached.extend(serving.and_then(|deploy| host_names::former_primary(change, deploy)));
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;
     let mut present = super::domain_ownership::of_app(change, org, app);
+    let address = format!("{app}.{}", context.zone);
+    let public = PublicServices { address, names: &names, specs: &specs, hosts: hosts.all().collect() };
     for domain in &mut present {
         let wish = certificate_wish(&hosts.now, &domain.domain);
-        if wish != domain.wish {
-            domain.wish = wish;
+        let updated = public.assign(Domain { wish, ..domain.clone() });
+        if updated != *domain {
+            *domain = updated;
             change.put(domain)?;
         }
     }
@@ -118,7 +122,7 @@ pub(crate) fn publish(
             false => change.undesire(Kind::CERTIFICATE, "", &domain.domain),
         }
     }
-    for domain in present.iter().filter(|domain| !domain.own && !names.contains(&domain.domain)) {
+    for domain in present.iter().filter(|domain| !domain.own && names.service_of(&domain.domain).is_none()) {
         super::domain_ownership::retire(change, domain)?;
     }
     unused.iter().for_each(|key| change.undesire(Kind::EDGE_SECRET, "", key));

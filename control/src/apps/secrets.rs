@@ -277,7 +277,9 @@ fn renew(
     let running = match running {
         // What it changed runs. It only waits for edges, and would not look at the new instances.
         Some(serving) if serving.state == DeployState::Serving => {
-            change.put(&Deploy { state: DeployState::Done, state_ms: context.now_ms, ..serving })?;
+            let done = Deploy { state: DeployState::Done, state_ms: context.now_ms, ..serving };
+            change.put(&done)?;
+            super::end_handover(change, context, &done)?;
             None
         }
         running => running,

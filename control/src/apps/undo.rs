@@ -33,6 +33,7 @@ pub(super) fn make_way(
         DeployState::Running => undo(change, &running, context.now_ms)?,
         _ => {}
     }
+    let was_serving = running.state == DeployState::Serving;
     effective_regions::rehome_volumes(change, org, app)?;
     tracing::info!(%app, deploy = %running.id, "a newer deploy takes its place");
     running.state = DeployState::Failed;
@@ -40,6 +41,9 @@ pub(super) fn make_way(
     let message = "a newer deploy has taken its place".to_owned();
     running.cause = Some(Cause { code: FailureCode::Cancelled, message, ..Cause::default() });
     change.put(&running)?;
+    if was_serving {
+        super::end_handover(change, context, &running)?;
+    }
     Ok(Some(running.id))
 }
 

@@ -103,8 +103,10 @@ impl SourceSyncer {
         let url = source.spec.url.clone();
         let ended = self.update(&source, move |stored| {
             stored.running = None;
-            stored.commit = result.as_ref().and_then(|result| result.commit.clone()).or(stored.commit.take());
-            stored.last = result.or(stored.last.take());
+            if let Some(result) = result {
+                stored.commit = result.commit.clone().or_else(|| stored.commit.take());
+                stored.last = Some(result);
+            }
             if stored.spec.url == url && stored.host_key.is_empty() {
                 stored.host_key = host_key;
             }

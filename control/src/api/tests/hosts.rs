@@ -40,7 +40,7 @@ async fn end(platform: &Platform, answer: &Value, well: bool) {
         let org = OrgName::default_org();
         if well {
             promote(change, context, &org, &id).unwrap();
-            finish(change, &context, &org, &id).unwrap();
+            finish(change, context, &org, &id).unwrap();
         } else {
             fail(change, context, &org, &id, Cause::default(), Vec::new()).unwrap();
         }

@@ -34,6 +34,12 @@ async fn deploy(platform: &Platform, query: &str, app: Value) -> Value {
     answer
 }
 
+async fn add_domain(platform: &Platform) {
+    let key = rcgen::generate_simple_self_signed(["www.example.com".to_owned()]).unwrap();
+    let domain = json!({ "app": "shop", "certificate_pem": key.cert.pem(), "key_pem": key.signing_key.serialize_pem() });
+    assert_eq!(platform.call(Method::PUT, "/v1/domains/www.example.com", None, domain).await.0, 201);
+}
+
 /// Each domain with the service that edges can reach for it.
 fn served(platform: &Platform) -> Vec<String> {
     let desired = platform.store.desired();
@@ -42,7 +48,7 @@ fn served(platform: &Platform) -> Vec<String> {
     let clusters = Vec::from_iter(bodies(Kind::CLUSTER).map(|body| record::Cluster::decode(body).unwrap()));
     let mut all = Vec::new();
     for host in bodies(Kind::VIRTUAL_HOST).map(|body| record::VirtualHost::decode(body).unwrap()) {
-        let cluster = &host.routes[0].cluster;
+        let cluster = &host.routes.iter().chain(&host.restricted_routes).next().unwrap().cluster;
         assert!(clusters.iter().any(|one| one.name == *cluster && one.public), "{cluster} is closed");
         all.extend(
             host.domains.iter().map(|domain| format!("{domain} {}", cluster.rsplit('/').next().unwrap())),
@@ -98,9 +104,7 @@ async fn domains_pass_to_a_successor_only_once_it_is_healthy() {
             if is_healthy { healthy(placement) } else { record::Instance::default() }
         });
         deploy(&platform, "", app(&["front"], true)).await;
-        let key = rcgen::generate_simple_self_signed(["www.example.com".to_owned()]).unwrap();
-        let domain = json!({ "app": "shop", "certificate_pem": key.cert.pem(), "key_pem": key.signing_key.serialize_pem() });
-        assert_eq!(platform.call(Method::PUT, "/v1/domains/www.example.com", None, domain).await.0, 201);
+        add_domain(&platform).await;
         let answer = send(&platform, "confirm=1", app(services, true)).await;
         assert_eq!(served(&platform), ["shop.localhost front", "www.example.com front"], "{services:?}");
         assert!(!answer["warnings"].to_string().contains("stops answering"), "{answer}");
@@ -118,6 +122,32 @@ async fn domains_pass_to_a_successor_only_once_it_is_healthy() {
 }
 
 #[tokio::test]
+async fn a_removed_service_serves_until_the_edges_know_its_successor() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["front"], true)).await;
+    let _silent_edge = platform.parts.attached.attach("fra1-edge".parse().unwrap());
+    let answer = send(&platform, "confirm=1", app(&["proxy"], true)).await;
+    let has_front = || {
+        platform
+            .store
+            .desired_of(Kind::CLUSTER)
+            .iter()
+            .any(|one| one.key.ends_with("/front") && one.body.is_some())
+    };
+    let mut revisions = platform.store.revisions();
+    let has_moved = async {
+        while served(&platform) != ["shop.localhost proxy"] {
+            revisions.changed().await.unwrap();
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), has_moved).await.unwrap();
+    assert!(has_front(), "{answer}");
+    send(&platform, "", app(&["proxy"], true)).await;
+    assert!(!has_front(), "also a newer deploy ends the handover");
+}
+
+#[tokio::test]
 async fn a_service_without_a_successor_turns_private_at_once() {
     let platform = Platform::start().await;
     platform.reconcile(|placement: &Placement| match placement.cluster.service.as_str() {
@@ -127,4 +157,48 @@ async fn a_service_without_a_successor_turns_private_at_once() {
     deploy(&platform, "", app(&["front"], true)).await;
     send(&platform, "", app(&["-front", "-worker"], true)).await;
     assert!(served(&platform).is_empty());
+}
+
+#[tokio::test]
+async fn the_only_new_public_service_is_the_successor_and_otherwise_one_must_be_named() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["web", "flower"], true)).await;
+    add_domain(&platform).await;
+    let unclear = app(&["-web", "flower", "nginx", "mail"], true);
+    let (status, problem) = platform.call(Method::PUT, "/v1/apps/shop", None, unclear).await;
+    assert!(status == 422 && problem.to_string().contains("would lose its address"), "{problem}");
+    let answer = deploy(&platform, "", app(&["-web", "flower", "nginx"], true)).await;
+    assert!(
+        answer["warnings"].to_string().contains("www.example.com moves from service web to nginx"),
+        "{answer}"
+    );
+    assert_eq!(served(&platform)[1..], ["shop.localhost nginx", "www.example.com nginx"]);
+}
+
+#[tokio::test]
+async fn a_custom_domain_follows_in_several_steps_and_returns_but_passes_no_guard() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["front"], true)).await;
+    add_domain(&platform).await;
+    let mut guarded = app(&["-front", "web"], true);
+    guarded["hosts"] = json!([{ "domains": ["shop.localhost"], "protection": { "auth": [{ "forward": { "to": "web" } }] } }]);
+    for (app, expected) in [
+        (app(&["front", "web"], true), Some("front")),
+        (guarded, None),
+        (app(&["-front", "web"], true), Some("web")),
+        (app(&["front", "web"], true), Some("web")),
+        (app(&["front", "-web"], true), Some("front")),
+    ] {
+        let answer = deploy(&platform, "", app).await;
+        assert_eq!(
+            answer["warnings"].to_string().contains("www.example.com stops"),
+            expected.is_none(),
+            "{answer}"
+        );
+        let service =
+            served(&platform).iter().find_map(|one| one.strip_prefix("www.example.com ").map(str::to_owned));
+        assert_eq!(service.as_deref(), expected);
+    }
 }

@@ -3,7 +3,7 @@
 use super::certificates::{CertificateWish, StoredCertificate, ZoneCertificate};
 use atoll_acme::ChallengeKind;
 use atoll_api_types::domains::DnsRecordSet;
-use atoll_model::{AppName, ClusterName, OrgName, SiteName};
+use atoll_model::{AppName, ClusterName, OrgName, ServiceName, SiteName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,6 +16,9 @@ pub(crate) struct Domain {
     pub domain: String,
     /// The service that it leads to.
     pub cluster: ClusterName,
+    /// For a custom domain: the first of its services that had the app's own name too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_primary: Option<ServiceName>,
     /// Its certificate; empty until there is one.
     #[serde(flatten)]
     pub certificate: StoredCertificate,
@@ -82,6 +85,7 @@ impl Domain {
             certificate: StoredCertificate::default(),
             shared: false,
             own: true,
+            first_primary: None,
             managed: true,
             way: None,
             wish: CertificateWish::default(),

@@ -1,0 +1,51 @@
+//! Lets the custom domains of a primary service follow the app's own name, when that service is no longer public.
+
+use super::{HostNames, Specs, is_manifest_2};
+use crate::state::store::objects::Domain;
+use atoll_model::{HostSpec, ServiceName};
+
+/// The services of an app that edges serve.
+pub(in crate::apps) struct PublicServices<'a> {
+    /// The app's own name.
+    pub address: String,
+    pub names: &'a HostNames,
+    pub specs: &'a Specs,
+    pub hosts: Vec<&'a HostSpec>,
+}
+
+impl PublicServices<'_> {
+    pub(super) fn contains(&self, service: &ServiceName) -> bool {
+        let mut targets = self.hosts.iter().flat_map(|host| &host.routes).flat_map(|route| route.targets());
+        self.names.of(service).next().is_some()
+            || self.specs.get(service).is_some_and(|spec| !spec.listeners.is_empty())
+            || targets.any(|(target, _)| target == service)
+    }
+
+    /// Returns a custom domain with the service that it leads to now.
+    pub(in crate::apps) fn assign(&self, mut domain: Domain) -> Domain {
+        let Some(primary) = self.names.service_of(&self.address).filter(|_| domain.own) else {
+            return domain;
+        };
+        if domain.cluster.service == *primary {
+            domain.first_primary.get_or_insert_with(|| primary.clone());
+        }
+        // COMPAT(3a0bc0ae): before `manifest = 2`, a domain stays with its service.
+        let follows =
+            domain.first_primary.is_some() && is_manifest_2(self.specs) && !self.lacks_guards(&domain);
+        if domain.first_primary.as_ref() == Some(primary)
+            || (follows && !self.contains(&domain.cluster.service))
+        {
+            domain.cluster.service = primary.clone();
+        }
+        domain
+    }
+
+    /// Whether a domain would be a way around the rules of the app's own name.
+    fn lacks_guards(&self, domain: &Domain) -> bool {
+        let is_guarded = |host: &&&HostSpec| {
+            !host.protection.is_empty() || host.tls.iter().any(|tls| tls.client.is_some())
+        };
+        let mut guarded = self.hosts.iter().filter(is_guarded);
+        guarded.any(|host| host.domains.contains(&self.address) && !host.domains.contains(&domain.domain))
+    }
+}
