@@ -46,7 +46,7 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     let region = region.ok_or_else(|| Failure::usage("which region?").fix("choose one with --region"))?;
     let hosts = hosts_of(&region, global).await;
     let lacks_engine = hosts.as_ref().is_some_and(|hosts| hosts.lacks_container_engine);
-    let runtime = args.runtime.unwrap_or(match lacks_engine && args.image.is_none() {
+    let runtime = args.runtime.unwrap_or_else(|| match lacks_engine && args.image.is_none() {
         false => DatabaseRuntime::Image,
         true if manifest.version > 1 => DatabaseRuntime::Provided,
         // COMPAT(3a0bc0ae): such a platform may have the programs, and no access to conda-forge.

@@ -4,13 +4,13 @@ pub(crate) mod changes;
 pub(super) mod custom_domains;
 
 use super::fault::Fault;
-use super::records;
+use super::pending::latest_deploy;
 use super::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Deploy, DeployState, Revision, Service};
 use atoll_model::app::{CompiledApp, host_labels, primary_service};
-use atoll_model::{AppName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, OrgName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
 
 type Specs = BTreeMap<ServiceName, ServiceSpec>;
@@ -43,25 +43,33 @@ pub(super) fn wanted_primary(
 }
 
 fn wanted_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
-    let deploy = records::latest_deploy(change, org, app).filter(|deploy| !deploy.state.is_final());
+    let deploy = latest_deploy(change, org, app).filter(|deploy| !deploy.state.is_final());
     specs_after(change, org, app, deploy.as_ref())
 }
 
 /// A service that a deploy removes keeps its target until the others serve, and is left out here.
 fn specs_after(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Option<&Deploy>) -> Specs {
-    let is_removed = |name| deploy.iter().any(|it| it.services.get(name).is_some_and(|one| one.to.is_none()));
-    let services = change.list::<Service>(&format!("{org}/{app}/"));
-    let kept = services.iter().filter(|service| !is_removed(&service.cluster.service));
-    kept.filter_map(|one| Some((one.cluster.service.clone(), records::target_of(change, one)?.spec)))
-        .collect()
+    specs_of(change, org, app, |service| {
+        let changed = deploy.and_then(|deploy| deploy.services.get(&service.cluster.service));
+        service.target.clone().filter(|_| changed.is_none_or(|changed| changed.to.is_some()))
+    })
 }
 
 /// The services as they were before a deploy.
 fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: &Deploy) -> Specs {
+    specs_of(change, org, app, |service| {
+        deploy.services.get(&service.cluster.service).map_or(&service.target, |changed| &changed.from).clone()
+    })
+}
+
+fn specs_of(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+    revision: impl Fn(&Service) -> Option<RevisionId>,
+) -> Specs {
     let spec = |service: Service| {
-        let changed = deploy.services.get(&service.cluster.service);
-        let id = changed.map_or(service.target.as_ref(), |changed| changed.from.as_ref())?;
-        let revision = change.get::<Revision>(RevisionKey(&service.cluster, id))?;
+        let revision = change.get::<Revision>(RevisionKey(&service.cluster, &revision(&service)?))?;
         Some((service.cluster.service, revision.spec))
     };
     change.list::<Service>(&format!("{org}/{app}/")).into_iter().filter_map(spec).collect()
@@ -69,7 +77,7 @@ fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: &De
 
 /// The services whose names are served, also while a deploy runs.
 fn standing_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
-    match records::latest_deploy(change, org, app).filter(is_running) {
+    match latest_deploy(change, org, app).filter(is_running) {
         Some(deploy) => previous_specs(change, org, app, &deploy),
         None => wanted_specs(change, org, app),
     }

@@ -28,6 +28,11 @@ fn previewed_app(name: &AppName) -> Option<AppName> {
     number.parse::<u64>().ok().and_then(|_| app.parse().ok())
 }
 
+/// The app's running or last deploy.
+pub(super) fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
+    change.get::<Deploy>(DeployKey(org, &change.get::<App>(AppKey(org, app))?.deploy))
+}
+
 /// Finds the deploy if it has not ended.
 pub(super) fn unfinished(change: &Change<'_>, org: &OrgName, deploy: &ObjectId) -> Option<Deploy> {
     change.get::<Deploy>(DeployKey(org, deploy)).filter(|deploy| !deploy.state.is_final())

@@ -11,9 +11,10 @@ pub(crate) use placements::{displace, displace_job, drain, drain_job, place, pla
 
 use super::host_names::custom_domains::PublicServices;
 use super::host_names::{self, HostNames};
+use super::pending::latest_deploy;
 use super::{Context, edge_secrets, routes};
-use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
-use crate::state::store::objects::{App, Deploy, DeployState, Domain, Revision, Service};
+use crate::state::store::keys::{AppKey, RevisionKey};
+use crate::state::store::objects::{App, DeployState, Domain, Revision, Service};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ClusterName, Kind, NodeName, OrgName, RegionName};
 use atoll_wire::record::Denial;
@@ -139,11 +140,6 @@ pub(crate) fn review_undone_rules(
         publish(change, context, org, app)?;
     }
     Ok(())
-}
-
-pub(super) fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
-    let stored = change.get::<App>(AppKey(org, app))?;
-    change.get::<Deploy>(DeployKey(org, &stored.deploy))
 }
 
 fn current_of(change: &Change<'_>, service: &Service) -> Option<Revision> {
