@@ -27,6 +27,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         .find(|usual| commands.iter().any(|command| command == usual));
     let (name, package) = match command.or_else(|| commands.first().map(String::as_str)) {
         Some(command) => (command, format!("./cmd/{command}")),
+        None if is_library(folder) => return None,
         None => (name, ".".to_owned()),
     };
     let step = format!("go build -o {} {}", quoted(&format!("bin/{name}")), quoted(&package));
@@ -42,6 +43,14 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         &version.required,
         format!("golang:{}", version.tag),
     ))
+}
+
+fn is_library(folder: &Folder<'_>) -> bool {
+    let names = folder.names().into_iter().filter(|name| name.ends_with(".go"));
+    let files = Vec::from_iter(names.filter_map(|name| folder.read(&name)));
+    let packages =
+        || files.iter().filter_map(|code| code.lines().find_map(|line| line.strip_prefix("package ")));
+    packages().next().is_some() && packages().all(|package| package.split_whitespace().next() != Some("main"))
 }
 
 /// Hugo keeps a site's themes in `go.mod`.
@@ -68,6 +77,14 @@ mod tests {
             (
                 &[("go.mod", "module a\nrequire github.com/lib/pq v1\nx/go-redis // indirect")],
                 &["Postgres", "!Redis"],
+            ),
+            (
+                &[
+                    ("api/go.mod", "module api"),
+                    ("shared/go.mod", "module shared"),
+                    ("shared/a.go", "package shared"),
+                ],
+                &["bin/api", "!bin/shared"],
             ),
             (&[("go.mod", "module $(id)")], &["-o 'bin/$(id)'", "./bin/$$(id)"]),
         ]);

@@ -4,7 +4,7 @@ mod package;
 
 use crate::folder::Folder;
 use crate::port;
-use crate::program::{Database, Program, Site, Sqlite, owned};
+use crate::program::{BROWSER_NOTE, Database, Program, Site, Sqlite, owned};
 use atoll_import::{command_of_line, literal};
 use package::Package;
 
@@ -17,7 +17,18 @@ const SERVERS: &[(&str, &str, &[&str])] = &[
     ("@astrojs/node", "Astro", &["node", "dist/server/entry.mjs"]),
     ("@sveltejs/adapter-node", "SvelteKit", &["node", "build/index.js"]),
     ("@nestjs/core", "NestJS", &["node", "dist/main.js"]),
+    ("nitro", "Nitro", &["node", ".output/server/index.mjs"]),
 ];
+/// Frameworks that build with Vite, and whose result is no site.
+const RENDERERS: &[&str] = &[
+    "@tanstack/react-start",
+    "@tanstack/solid-start",
+    "@solidjs/start",
+    "@builder.io/qwik-city",
+    "@react-router/dev",
+    "@remix-run/dev",
+];
+const BUN_MAIN_FILES: &[&str] = &["index.ts", "server.ts", "src/index.ts", "src/server.ts"];
 /// Tools whose build makes a site: the package, the name, the folder, and whether it is a single-page app.
 const SITES: &[(&str, &str, &str, bool)] = &[
     ("next", "Next.js", "out", false),
@@ -30,6 +41,8 @@ const SITES: &[(&str, &str, &str, bool)] = &[
     ("parcel", "Parcel", "dist", true),
     ("react-scripts", "Create React App", "build", true),
     ("@vue/cli-service", "Vue", "dist", true),
+    ("expo", "Expo", "dist", true),
+    ("@react-router/dev", "React Router", "build/client", true),
     ("vite", "Vite", "dist", true),
 ];
 /// How `start` scripts begin that are for development.
@@ -48,6 +61,7 @@ const DEVELOPMENT_SERVERS: &[&str] = &[
     "next dev",
     "nuxt dev",
     "nest start",
+    "expo start",
     "npm run dev",
 ];
 const DRIVERS: &[(Database, &[&str])] = &[
@@ -68,7 +82,12 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     let exports = |config: String| {
         ["output:'export'", "output:\"export\""].iter().any(|line| config.replace(' ', "").contains(line))
     };
-    if config(folder, "next").is_some_and(exports) {
+    // The root of a workspace may list a framework for its members.
+    let is_only_root = package.is_workspace_root()
+        && package.script("start").is_none()
+        && folder.first(&["app", "pages", "src"]).is_none()
+        && SERVERS.iter().any(|(name, ..)| package.uses(name));
+    if config(folder, "next").is_some_and(exports) || is_single_page_router(folder) || is_only_root {
         return None;
     }
     let framework = SERVERS.iter().find(|(name, ..)| package.uses(name));
@@ -89,9 +108,11 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
             return None;
         }
         (None, None) => {
-            let main =
-                package.main().into_iter().chain(MAIN_FILES.iter().copied()).find(|name| folder.has(name));
-            program.run = owned(&["node", &literal(main?)]);
+            let of_bun = BUN_MAIN_FILES.iter().filter(|_| package.has_bun_lock());
+            let mut files = package.main().into_iter().chain(MAIN_FILES.iter().chain(of_bun).copied());
+            let main = files.find(|name| folder.has(name))?;
+            let runtime = if package.has_bun_lock() && main.ends_with(".ts") { "bun" } else { "node" };
+            program.run = owned(&[runtime, &literal(main)]);
         }
     }
     let main = program.run.get(1).filter(|_| program.run[0] == "node");
@@ -106,7 +127,7 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
 /// A site that a build makes, such as with Vite.
 pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
     let package = Package::read(folder)?;
-    package.script("build").filter(|_| !lacks_adapter(folder))?;
+    package.script("build").filter(|_| !lacks_adapter(folder) && renderer(folder).is_none())?;
     let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
     let named = config(folder, tool).and_then(|code| {
         let name = code.split_once("outDir")?.1.strip_prefix(':')?.trim_start().strip_prefix(['"', '\''])?;
@@ -117,6 +138,16 @@ pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
         .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
     let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
     Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+fn is_single_page_router(folder: &Folder<'_>) -> bool {
+    config(folder, "react-router").is_some_and(|code| code.replace(' ', "").contains("ssr:false"))
+}
+
+/// The framework by which the pages need a server.
+pub(crate) fn renderer(folder: &Folder<'_>) -> Option<&'static str> {
+    let package = Package::read(folder).filter(|_| !is_single_page_router(folder))?;
+    RENDERERS.iter().copied().find(|name| package.uses(name))
 }
 
 /// Whether SvelteKit would build for another platform.
@@ -189,6 +220,9 @@ fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Progra
     if package.uses("sqlite3") || package.uses("better-sqlite3") {
         program.sqlite = Some(Sqlite::InInstance);
     }
+    if package.needs(&["playwright", "puppeteer"]) {
+        program = program.note(BROWSER_NOTE);
+    }
     package.built(program.drivers(DRIVERS, |name| package.uses(name)))
 }
 
@@ -249,6 +283,39 @@ mod tests {
                 &[package(r#"{"dependencies":{"pg":"8","sqlite3":"5"}}"#), ("app.js", "")],
                 &["Postgres", "can use SQLite too"],
             ),
+            (
+                &[package("{}"), ("bun.lock", ""), ("index.ts", "")],
+                &[r#"["bun", "index.ts"]"#, "manager bun@1"],
+            ),
+            (
+                &[package(r#"{"scripts":{"start":"bun a.js"}}"#)],
+                &["manager bun@1", ".package-manager/node_modules/.bin"],
+            ),
+            (&[package(r#"{"scripts":{"start":"node a/b.js"},"workspaces":["a"]}"#)], &["npm install"]),
+            (
+                &[package(
+                    r#"{"scripts":{"start":"expo start","build":"expo export"},"dependencies":{"expo":"54"}}"#,
+                )],
+                &["static = \"dist\""],
+            ),
+            (
+                &[
+                    package(
+                        r#"{"scripts":{"start":"a","build":"b"},"dependencies":{"@react-router/dev":"7"}}"#,
+                    ),
+                    ("react-router.config.ts", "export default { ssr: false }"),
+                ],
+                &["static = \"build/client\""],
+            ),
+            (
+                &[
+                    package(r#"{"workspaces":["apps/*"],"dependencies":{"next":"16"}}"#),
+                    ("apps/web/package.json", r#"{"dependencies":{"next":"16"}}"#),
+                ],
+                &["(cd ./apps/web && next build)"],
+            ),
+            (&[package(r#"{"dependencies":{"puppeteer":"24"}}"#), ("app.js", "")], &["needs a browser"]),
+            (&[package("{}"), ("app.js", ""), ("mise.toml", "[tools]\nnode = '24'")], &["node = \"24\""]),
             (&[vite, ("vite.config.ts", "build: { outDir: './www' }")], &["static = \"www\""]),
             (
                 &[package(

@@ -6,6 +6,9 @@ use atoll_manifest::Build;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+pub(crate) const BROWSER_NOTE: &str =
+    "warning: the app needs a browser, which this build does not provide: use a Dockerfile that installs one";
+
 /// Where the providers' servers listen outside a container.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 

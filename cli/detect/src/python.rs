@@ -5,7 +5,7 @@ mod packages;
 
 use crate::folder::Folder;
 use crate::port;
-use crate::program::{Database, Program, Sqlite, owned};
+use crate::program::{BROWSER_NOTE, Database, Program, Sqlite, owned};
 use crate::version::{self, Releases};
 use atoll_import::literal;
 use atoll_model::runtime::Runtime;
@@ -55,6 +55,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         }
     }
     packages.install(&mut program);
+    program.notes.extend(packages.has("playwright").then(|| BROWSER_NOTE.to_owned()));
     let named = [".python-version", "runtime.txt"].map(|name| folder.read(name));
     let version =
         RELEASES.named(named.into_iter().chain([version::of_tool(folder, "python"), packages.python()]));
@@ -119,6 +120,20 @@ fn application(module: &Module, packages: &mut Packages) -> Option<Program> {
         packages.require("uvicorn");
         let run = ["uvicorn", &target(name), "--host", "127.0.0.1", "--port", "$PORT"];
         return Some(Program::new("FastAPI").run(&run));
+    }
+    if module.variable("FastHTML(") == Some("app")
+        || module.code.replace(' ', "").contains("\napp,rt=fast_app(")
+    {
+        // Its own `serve()` is for development.
+        packages.require("uvicorn");
+        return Some(Program::new("FastHTML").run(&[
+            "uvicorn",
+            &target("app"),
+            "--host",
+            "127.0.0.1",
+            "--port",
+            "$PORT",
+        ]));
     }
     let has_factory = module.code.contains("Flask(") && module.code.contains("\ndef create_app(");
     if let Some(name) = module

@@ -33,6 +33,13 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let least = cargo.get("package").and_then(|package| package.get("rust-version")?.as_str());
     let version = RELEASES.named([least.map(|least| format!(">={least}"))]);
     let text = package.read("Cargo.toml").unwrap_or_default();
+    if program.port.is_none()
+        && text.lines().any(|line| line.starts_with("rocket =") || line.starts_with("rocket."))
+    {
+        // Rocket does not read `$PORT`, and this overrides its own file.
+        program.port = Some(8000);
+        program = program.variable("ROCKET_PORT", "8000");
+    }
     let program = program.drivers(DRIVERS, |sign| text.contains(sign));
     Some(program.runtime("rust", &version.required, format!("rust:{}", version.tag)))
 }
@@ -78,6 +85,10 @@ mod tests {
             (
                 &[shop, ("Cargo.lock", "")],
                 &["[\"./bin/shop\"]", "--locked --bin shop", "\">=1.80\"", "Postgres"],
+            ),
+            (
+                &[("Cargo.toml", "[package]\nname = 'a'\n[dependencies]\nrocket = '0.5'")],
+                &["port = 8000", "ROCKET_PORT"],
             ),
             (&workspace, &["--release --workspace --bin server", "TARGET_DIR\"/release/server"]),
         ]);

@@ -64,8 +64,15 @@ impl Releases {
     }
 }
 
-/// A tool's version in `.tool-versions`, the file of asdf and mise.
+/// A tool's version in `mise.toml`, or in `.tool-versions`, the file of asdf.
 pub(crate) fn of_tool(folder: &Folder<'_>, tool: &str) -> Option<String> {
+    let of_mise = |name| {
+        let key = if tool == "nodejs" { "node" } else { tool };
+        Some(folder.read_toml(name)?.get("tools")?.get(key)?.as_str()?.to_owned())
+    };
+    if let Some(version) = ["mise.toml", ".mise.toml"].into_iter().find_map(of_mise) {
+        return Some(version);
+    }
     let text = folder.read(".tool-versions")?;
     text.lines().find_map(|line| Some(line.strip_prefix(tool)?.strip_prefix([' ', '\t'])?.to_owned()))
 }

@@ -41,6 +41,9 @@ pub fn warnings(repository: &dyn Repository) -> Vec<String> {
         site::refusal(&root),
         go::is_hugo(&root)
             .then(|| "Hugo's build is not detected: run `hugo`, and set `static = \"public\"`".to_owned()),
+        node::renderer(&root).filter(|_| node::server(&root).is_none()).map(|name| {
+            format!("{name} needs a server: add a `start` script that runs its production build")
+        }),
         node::lacks_adapter(&root)
             .then(|| "SvelteKit needs @sveltejs/adapter-node or @sveltejs/adapter-static here".to_owned()),
     ];

@@ -37,6 +37,19 @@ impl<'r> Package<'r> {
         self.dependencies().any(|(used, _)| used == name)
     }
 
+    /// Whether one of these packages is needed at run time, and not only for development.
+    pub(super) fn needs(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| !self.json["dependencies"][name].is_null())
+    }
+
+    pub(super) fn is_workspace_root(&self) -> bool {
+        !self.is_member() && (!self.json["workspaces"].is_null() || self.folder.has("pnpm-workspace.yaml"))
+    }
+
+    pub(super) fn has_bun_lock(&self) -> bool {
+        self.root.first(&["bun.lock", "bun.lockb"]).is_some()
+    }
+
     pub(super) fn script(&self, name: &str) -> Option<&str> {
         self.json["scripts"][name].as_str().map(str::trim).filter(|line| !line.is_empty())
     }
@@ -58,7 +71,7 @@ impl<'r> Package<'r> {
     pub(super) fn built(&self, mut program: Program) -> Program {
         let lock = LOCK_FILES.iter().copied().find(|name| self.root.uploads(name));
         let (manager, install) = self.manager(lock);
-        if self.dependencies().next().is_some() || self.is_member() {
+        if self.dependencies().next().is_some() || self.is_member() || self.is_workspace_root() {
             let build = program.build_mut();
             build.install = Some(format!("{manager} {install}"));
             if self.installs_alone() {
@@ -68,15 +81,18 @@ impl<'r> Package<'r> {
                 self.is_member().then(|| join(self.folder.path(), "node_modules/.bin")).into_iter().collect();
             build.path.push("node_modules/.bin".to_owned());
         }
-        if let Some(step) = self.keep_manager(&manager).filter(|_| program.site.is_none()) {
+        if let Some(step) = self.keep_tools(&manager, &program.run).filter(|_| program.site.is_none()) {
             let build = program.build_mut();
             build.install = Some(build.install.iter().fold(step, |step, rest| format!("{step}\n{rest}")));
             build.path.push(format!("{MANAGER_FOLDER}/node_modules/.bin"));
         }
-        if let Some(script) =
-            ["heroku-postbuild", "build"].into_iter().find(|name| self.script(name).is_some())
+        let script = ["heroku-postbuild", "build"].into_iter().find(|name| self.script(name).is_some());
+        let step = script.map(|script| format!("{manager} run {script}"));
+        // Nx builds its apps without scripts.
+        if let Some(step) =
+            step.or_else(|| (program.run == ["next", "start"]).then(|| "next build".to_owned()))
         {
-            program = program.build_step(&self.in_folder(&format!("{manager} run {script}")));
+            program = program.build_step(&self.in_folder(&step));
             if self.uses("next") {
                 program = program.build_step(&self.in_folder("rm -rf .next/cache"));
             }
@@ -91,15 +107,21 @@ impl<'r> Package<'r> {
         program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
     }
 
-    /// The step that puts a package manager into the result, if a script or the Procfile may call it at run time.
-    fn keep_manager(&self, manager: &str) -> Option<String> {
-        let (package, name) = manager.split_once("--package ")?.1.rsplit_once(' ')?;
+    /// The step that puts the package manager and Bun into the result, if the command, a script or the Procfile may call
+    /// them at run time.
+    fn keep_tools(&self, manager: &str, run: &[String]) -> Option<String> {
         let scripts = self.json["scripts"].as_object().into_iter().flatten();
         let procfile = self.folder.read("Procfile").unwrap_or_default();
-        let mut lines = scripts.filter_map(|(_, line)| line.as_str()).chain(procfile.lines());
-        let is_called =
-            lines.any(|line| line.split(|char: char| !char.is_alphanumeric()).any(|word| word == name));
-        is_called.then(|| format!("npm install --no-save --prefix {MANAGER_FOLDER} {package}"))
+        let lines = scripts.filter_map(|(_, line)| line.as_str()).chain(procfile.lines());
+        let words = lines
+            .chain(run.iter().map(String::as_str))
+            .flat_map(|line| line.split(|char: char| !char.is_alphanumeric()));
+        let words = Vec::from_iter(words);
+        let fetched = manager.split_once("--package ").and_then(|(_, rest)| rest.rsplit_once(' '));
+        let bun = Some(("bun@1", "bun")).filter(|_| fetched.is_none_or(|(_, name)| name != "bun"));
+        let called = fetched.into_iter().chain(bun).filter(|(_, name)| words.contains(name));
+        let packages = Vec::from_iter(called.map(|(package, _)| package)).join(" ");
+        (!packages.is_empty()).then(|| format!("npm install --no-save --prefix {MANAGER_FOLDER} {packages}"))
     }
 
     fn is_member(&self) -> bool {
