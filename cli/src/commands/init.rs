@@ -23,7 +23,7 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
             tokio::time::timeout(super::add::PLATFORM_WAIT, draft.taken_name(&api)).await
     {
         out::note(&format!(
-            "warning: the app `{app}` exists already, and a deploy would replace it: change `app` in {FILE}"
+            "warning: the app `{app}` exists already, and a deploy would replace it: if that is another project, change `app` in {FILE}"
         ));
     }
     let required = draft.required_variables();

@@ -50,11 +50,12 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         return Ok(());
     }
     let args = DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() };
-    first_deploy(&args, is_detected, None, global).await
+    deploy_and_check(&args, is_detected, None, global).await?;
+    note_unused_databases(global).await
 }
 
 /// Deploys, and checks that the app answers. With `zone`, only a URL in it is requested.
-pub(super) async fn first_deploy(
+pub(super) async fn deploy_and_check(
     args: &DeployArgs,
     is_detected: bool,
     zone: Option<&str>,
@@ -66,9 +67,11 @@ pub(super) async fn first_deploy(
             return Err(failure);
         }
     }
-    let (api, manifest) = (api(global)?, deploy::parse_manifest(Path::new(FILE))?);
-    first_request::check(&api, manifest.app.as_str(), zone).await?;
-    unused_databases::note(&api, &manifest).await;
+    first_request::check(&api(global)?, deploy::parse_manifest(Path::new(FILE))?.app.as_str(), zone).await
+}
+
+pub(super) async fn note_unused_databases(global: &Global) -> Outcome {
+    unused_databases::note(&api(global)?, &deploy::parse_manifest(Path::new(FILE))?).await;
     Ok(())
 }
 

@@ -7,7 +7,9 @@ use crate::args::{Database, Global, SourceArgs, SourceCommand, SourceSetArgs};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
-use atoll_api_types::sources::{SourceDatabase, SourceSpec, SourceSync, SourceView};
+use atoll_api_types::sources::{SourceDatabase, SourceSpec, SourceSync, SourceView, SyncOptions};
+use atoll_api_types::states::VolumeState;
+use atoll_api_types::volumes::VolumesView;
 use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::{Value, json};
@@ -31,7 +33,10 @@ pub(super) async fn run(args: SourceArgs, global: &Global) -> Outcome {
         }
         SourceCommand::Set(args) => {
             let api = api_to_change(global)?;
-            let answer = api.change(Method::PUT, &path, Some(&json!(spec_of(args)))).await?;
+            let known = api.get_if_known(&path).await?.as_ref().map(decode::<SourceView>).transpose()?;
+            let spec = edited(known.unwrap_or_default().spec, args);
+            let answer = api.change(Method::PUT, &path, Some(&json!(spec))).await?;
+            note_left_volumes(&api, &app).await;
             if !is_json {
                 show(&api, &SourceView { sync: None, ..decode(&answer)? });
             }
@@ -40,9 +45,9 @@ pub(super) async fn run(args: SourceArgs, global: &Global) -> Outcome {
             out::note(&format!("{key}then run `atoll source deploy --app {app}`"));
             answer
         }
-        SourceCommand::Deploy { no_wait } => {
-            let api = api_to_change(global)?;
-            let queued = api.change(Method::POST, &format!("{path}/syncs"), None).await?;
+        SourceCommand::Deploy { no_wait, overwrite, leave_data } => {
+            let (api, options) = (api_to_change(global)?, json!(SyncOptions { overwrite, leave_data }));
+            let queued = api.change(Method::POST, &format!("{path}/syncs"), Some(&options)).await?;
             out::note(&format!("{app}  queued"));
             if no_wait { queued } else { follow_until_interrupt(&api, &path, &decode(&queued)?).await? }
         }
@@ -58,13 +63,35 @@ pub(super) async fn run(args: SourceArgs, global: &Global) -> Outcome {
     Ok(())
 }
 
-fn spec_of(SourceSetArgs { url, branch, image, port, databases }: SourceSetArgs) -> SourceSpec {
-    let database = |database| match database {
+/// Applies the arguments to the present source. Without them, a push would deploy another branch.
+fn edited(mut spec: SourceSpec, args: SourceSetArgs) -> SourceSpec {
+    let database = |database: &Database| match database {
         Database::Postgres => SourceDatabase::Postgres,
         Database::Mysql => SourceDatabase::Mysql,
         Database::Redis => SourceDatabase::Redis,
     };
-    SourceSpec { url, branch, image, port, databases: databases.into_iter().map(database).collect() }
+    if args.url.is_some() {
+        spec = SourceSpec { url: args.url, image: None, port: None, ..spec };
+    } else if args.image.is_some() {
+        spec = SourceSpec { image: args.image, url: None, branch: None, ..spec };
+    }
+    spec.branch = args.branch.or(spec.branch).filter(|branch| !branch.is_empty());
+    spec.port = args.port.or(spec.port);
+    spec.databases.extend(args.databases.iter().map(database));
+    spec.databases
+        .retain(|known| !args.removed_databases.iter().map(database).any(|removed| removed == *known));
+    spec
+}
+
+async fn note_left_volumes(api: &Api, app: &str) {
+    let sets: Vec<VolumesView> =
+        api.list_as(&format!("/v1/volumes?app={}", encode(app))).await.unwrap_or_default();
+    for set in sets.iter().filter(|set| set.state == VolumeState::Free) {
+        out::note(&out::harmless(&format!(
+            "warning: a service `{}` gets the data that an earlier one has left; `atoll volumes remove {}` deletes that",
+            set.service, set.id
+        )));
+    }
 }
 
 fn show(api: &Api, view: &SourceView) {

@@ -30,14 +30,19 @@ pub(super) async fn note_before_change(api: &Api, app: &str, service: Option<&st
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.missing_volumes);
     note_lost_hosts(&status);
+    let losses = Vec::from_iter(data_losses(&status, service));
+    note_warnings(&losses);
+    !losses.is_empty()
+}
+
+/// Names the data that the instances of an app, or of one service, have outside of volumes.
+pub(super) fn data_losses(status: &AppStatus, service: Option<&str>) -> BTreeSet<String> {
     let instances =
         status.instances.iter().filter(|one| !one.draining && service.is_none_or(|name| name == one.service));
-    let losses = BTreeSet::from_iter(instances.flat_map(|instance| {
+    BTreeSet::from_iter(instances.flat_map(|instance| {
         let warnings = instance.warnings.iter().filter(|text| text.contains(EPHEMERAL_DATA));
-        warnings.map(|text| format!("{app}/{}: {text}", instance.service))
-    }));
-    note_warnings(&Vec::from_iter(losses.iter().cloned()));
-    !losses.is_empty()
+        warnings.map(|text| format!("{}/{}: {text}", status.app, instance.service))
+    }))
 }
 
 /// Warns of instances that control can't stop, before a change that may start others beside them. A singleton waits for

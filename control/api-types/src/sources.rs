@@ -26,7 +26,7 @@ pub struct SourceSpec {
     pub image: Option<String>,
     /// With `image`: the port on which it serves HTTP, unless it listens on `$PORT`.
     pub port: Option<u16>,
-    /// The databases that it gets besides those of its manifest or its drivers. Earlier ones stay.
+    /// The databases that it gets besides those of its manifest or its drivers.
     pub databases: BTreeSet<SourceDatabase>,
 }
 
@@ -54,6 +54,16 @@ pub struct SourceView {
     pub sync: Option<SourceSync>,
 }
 
+/// What a person confirms for one sync.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SyncOptions {
+    /// A generated manifest may replace one that was written by hand, with all of its settings.
+    pub overwrite: bool,
+    /// The app may go on without data that it has now, in a volume or outside of one.
+    pub leave_data: bool,
+}
+
 /// One attempt to deploy an app from its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -74,11 +84,21 @@ pub struct SourceSync {
     pub omitted_lines: usize,
 }
 
+impl SourceSync {
+    /// The line that says why it has failed.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        let line = self.output.iter().rev().find_map(|line| line.strip_prefix("error: "));
+        (self.ended_ms.is_some() && !self.has_succeeded).then(|| line.unwrap_or("the cause is unknown"))
+    }
+}
+
 /// What control gives the process that deploys a source, on its standard input.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SyncTask {
     pub app: AppName,
     pub spec: SourceSpec,
+    pub options: SyncOptions,
     /// The commit, in the repository that is the process's working directory.
     pub commit: Option<String>,
     /// The platform's zone.

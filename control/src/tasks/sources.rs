@@ -9,12 +9,15 @@ use crate::apps::{sources, suspension};
 use crate::artifacts::git::Repositories;
 use crate::config::Config;
 use crate::state::attach::{AttachedNodes, RequestPool};
-use crate::state::store::objects::AppSource;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, AppSource, Event, EventKind, EventLevel};
 use crate::state::store::seal::Sealer;
-use crate::state::store::{Store, StoreError};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::timeline;
 use atoll_api_types::sources::SourceSync;
 use atoll_model::ObjectId;
 use atoll_process::Drain;
+use atoll_process::clock::unix_ms;
 use output::SyncOutput;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -91,8 +94,10 @@ impl SourceSyncer {
 
     /// Takes a source's sync from the queue, runs it, and stores its result.
     async fn sync(&self, queued: &AppSource, output: &SyncOutput) -> Result<(), StoreError> {
-        let started = self.update(queued, |source| {
-            source.running = source.running.max(source.queued.take());
+        let started = self.update(queued, |_, source| {
+            source.running =
+                source.queued.take().map(|queued| queued.after(source.running)).or(source.running);
+            Ok(())
         });
         let Some(source) = started.await? else { return Ok(()) };
         let sync::Report { result, host_key } = sync::run(self, &source, output).await;
@@ -101,15 +106,25 @@ impl SourceSyncer {
             tracing::info!(%org, %app, ?commit, has_succeeded = result.has_succeeded, "a sync has ended");
         }
         let url = source.spec.url.clone();
-        let ended = self.update(&source, move |stored| {
+        let ended = self.update(&source, move |change, stored| {
             stored.running = None;
             if let Some(result) = result {
+                if let Some(error) =
+                    result.error().filter(|_| change.get::<App>(AppKey(&stored.org, &stored.app)).is_some())
+                {
+                    let timeline = format!("{}/{}", stored.org, stored.app);
+                    let message = format!("a deploy from the source has failed: {error}");
+                    let event =
+                        Event::new(timeline, unix_ms(), EventKind::DeployFailed, EventLevel::Error, &message);
+                    timeline::append(change, &event)?;
+                }
                 stored.commit = result.commit.clone().or_else(|| stored.commit.take());
                 stored.last = Some(result);
             }
             if stored.spec.url == url && stored.host_key.is_empty() {
                 stored.host_key = host_key;
             }
+            Ok(())
         });
         ended.await.map(drop)
     }
@@ -118,7 +133,7 @@ impl SourceSyncer {
     async fn update(
         &self,
         source: &AppSource,
-        edit: impl FnOnce(&mut AppSource) + Send + 'static,
+        edit: impl FnOnce(&mut Change<'_>, &mut AppSource) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<Option<AppSource>, StoreError> {
         let (tail, id) = (AppSource::tail(&source.org, &source.app), source.id.clone());
         let changed = self.store.change(move |change| {
@@ -126,7 +141,7 @@ impl SourceSyncer {
                 return Ok(None);
             };
             sources::revoke_tokens(change, &stored);
-            edit(&mut stored);
+            edit(change, &mut stored)?;
             change.put(&stored).map(|()| Some(stored))
         });
         changed.await.map(|(source, _revision)| source)

@@ -3205,7 +3205,7 @@ export type SourceDatabase = "postgres" | "mysql" | "redis";
 export type SourceSpec = {
   /** With `url`; the repository's default branch if absent. */
   branch?: string | null;
-  /** The databases that it gets besides those of its manifest or its drivers. Earlier ones stay. */
+  /** The databases that it gets besides those of its manifest or its drivers. */
   databases?: SourceDatabase[];
   /** A container image. */
   image?: string | null;
@@ -3354,6 +3354,14 @@ export type SuggestedEgressRule = {
   refused: number;
   /** Such as `api.example.com:443`. */
   rule: string;
+};
+
+/** What a person confirms for one sync. */
+export type SyncOptions = {
+  /** The app may go on without data that it has now, in a volume or outside of one. */
+  leave_data?: boolean;
+  /** A generated manifest may replace one that was written by hand, with all of its settings. */
+  overwrite?: boolean;
 };
 
 /** Where nodes send a service's telemetry, and which. */

@@ -17,7 +17,7 @@
     const dotenv = field("dotenv");
     if (dotenv.trim()) await mutate("PATCH", `${path}/variables`, { dotenv, deploy: false }, `${key}-variables`);
     // A private repository must get the deploy key first.
-    if (!source.deploy_key) await post(`${path}/source/syncs`, undefined, `${key}-sync`);
+    if (!source.deploy_key) await post(`${path}/source/syncs`, {}, `${key}-sync`);
     created = "";
     location.hash = appLink(source.app, "source");
   }

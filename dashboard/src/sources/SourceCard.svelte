@@ -35,15 +35,19 @@
         label="Deploy"
         question="Deploy {app} from its source?"
         effect="The branch's newest commit, or the image, replaces what runs now."
-        change={(key) => post(`${path}/syncs`, undefined, key)}
-      />
+        change={(key, field) =>
+          post(`${path}/syncs`, { overwrite: !!field("overwrite"), leave_data: !!field("leave_data") }, key)}
+      >
+        <label><input type="checkbox" name="overwrite" />Replace settings that came from another manifest</label>
+        <label><input type="checkbox" name="leave_data" />Go on without data that the app has now</label>
+      </Confirm>
     {/if}
     {#if rights.change && (source || isMissing)}
       <Confirm
         label={source ? "Edit" : "Set source"}
         submit="Save"
         question="Set the source of {app}"
-        effect="Its next deploy applies this. A database that was added stays."
+        effect="Its next deploy applies this."
         change={(key, field) => mutate("PUT", path, specOf(field), key)}
       >
         <SourceFields spec={source?.spec} />

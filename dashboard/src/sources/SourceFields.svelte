@@ -29,6 +29,6 @@
 {/if}
 <div class="row" role="group" aria-label="Databases">
   {#each Object.entries(DATABASES) as [name, title] (name)}
-    <label><input type="checkbox" {name} defaultChecked={has(name)} disabled={has(name)} />Add {title}</label>
+    <label><input type="checkbox" {name} defaultChecked={has(name)} />Add {title}</label>
   {/each}
 </div>

@@ -28,6 +28,19 @@ impl ManifestText {
         Some(self.with_line_endings(self.document.to_string()))
     }
 
+    /// Returns the text with a label on each service that can have one.
+    pub(in crate::commands) fn with_label(mut self, name: &str, value: &str) -> Option<String> {
+        for (_, service) in self.document.get_mut("service")?.as_table_like_mut()?.iter_mut() {
+            let is_site = child(service, "static").is_some();
+            match child(service, "labels") {
+                Some(labels) => insert(labels, name, value.into()),
+                None if is_site => {}
+                None => insert(service, "labels", InlineTable::from_iter([(name, value)]).into()),
+            }
+        }
+        Some(self.with_line_endings(self.document.to_string()))
+    }
+
     fn with_line_endings(&self, text: String) -> String {
         if self.has_crlf { text.replace("\r\n", "\n").replace('\n', "\r\n") } else { text }
     }

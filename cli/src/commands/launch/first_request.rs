@@ -48,7 +48,7 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
             out::note(&format!("the last output of {app}:"));
             logs::note_tail(api, app, LOG_LINES).await;
             return Err(Failure::failed(format!("{app} is deployed, but {url} answers {status}"))
-                .fix("correct what its output names, and run `atoll deploy`"));
+                .fix("correct what its output names, and deploy again; `atoll rollback` returns to an earlier deploy"));
         }
         // An API need not have a page at its root.
         Ok((url, status)) if status.is_client_error() => out::note(&format!("note: {url} answers {status}")),

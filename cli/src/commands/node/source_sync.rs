@@ -2,13 +2,14 @@
 //! `atoll launch` does. What it writes is the sync's output.
 
 use super::git_hook;
-use crate::args::{AddArgs, Database, DatabaseRuntime, Global, InitArgs};
+use crate::args::{AddArgs, Database, DatabaseRuntime, DeployArgs, Global, InitArgs};
 use crate::commands::add::edit::ManifestText;
 use crate::commands::connect::database_of;
 use crate::commands::init::{Draft, FILE};
-use crate::commands::{add, api, deploy, launch, scaffold};
+use crate::commands::{add, api, deploy, launch, scaffold, warnings};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
+use atoll_api_types::decode;
 use atoll_api_types::sources::{SourceDatabase, SyncTask};
 use atoll_manifest::Manifest;
 use atoll_model::{RegionName, ServiceName, ServiceSpec};
@@ -16,6 +17,9 @@ use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+/// The label that tells the services of a generated manifest from those that a person has described.
+const ORIGIN_LABEL: (&str, &str) = ("manifest", "generated");
 
 /// What runs now. A manifest that is generated again must keep all of it that has data or keeps visitors out.
 #[derive(Default)]
@@ -34,6 +38,7 @@ pub(super) async fn run(global: &Global) -> Outcome {
     let (deployed, is_generated) = (DeployedApp::read(&task, global).await?, !Path::new(FILE).exists());
     let mut databases = BTreeSet::from_iter(task.spec.databases.iter().copied().map(Database::from));
     if is_generated {
+        out::note(&format!("the source has no {FILE}, so one is generated for this deploy"));
         databases.extend(deployed.services.values().filter_map(|spec| database_of(&json!(spec))));
         match &task.spec.image {
             Some(image) => write_image_manifest(&task, image, &deployed, global).await?,
@@ -45,13 +50,31 @@ pub(super) async fn run(global: &Global) -> Outcome {
     }
     git_hook::check_manifest(&files.0, task.app.as_str())?;
     if is_generated {
-        deployed.check_kept(&deploy::parse_manifest(Path::new(FILE))?)?;
+        edit_manifest(|text| text.with_label(ORIGIN_LABEL.0, ORIGIN_LABEL.1))?;
+        if !task.options.overwrite {
+            deployed.check_kept(&deploy::parse_manifest(Path::new(FILE))?)?;
+        }
+        if !task.options.leave_data {
+            check_no_data_is_discarded(&task, global).await?;
+        }
     }
-    let args = git_hook::deploy_args(source, None);
-    match deployed.services.is_empty() {
-        true => launch::first_deploy(&args, is_generated, Some(&task.zone), global).await,
-        false => deploy::run(args, global).await,
+    let args = DeployArgs { leave_data: task.options.leave_data, ..git_hook::deploy_args(source, None) };
+    launch::deploy_and_check(&args, is_generated, Some(&task.zone), global).await?;
+    if deployed.services.is_empty() {
+        launch::note_unused_databases(global).await?;
     }
+    Ok(())
+}
+
+/// Nobody reads the warning with which `atoll deploy` goes on, and nobody has chosen where the app keeps its data.
+async fn check_no_data_is_discarded(task: &SyncTask, global: &Global) -> Outcome {
+    let status = api(global)?.get_if_known(&format!("/v1/status/{}", task.app)).await?;
+    let losses = status.as_ref().map(decode).transpose()?.map(|status| warnings::data_losses(&status, None));
+    let Some(loss) = losses.into_iter().flatten().next() else { return Ok(()) };
+    Err(Failure::usage(out::harmless(&format!("nothing was deployed: {loss}"))).fix(format!(
+        "copy it out with `atoll exec`, and commit an {FILE} with a volume for it; or give it up with \
+         `atoll source deploy --leave-data`"
+    )))
 }
 
 impl DeployedApp {
@@ -81,6 +104,12 @@ impl DeployedApp {
     fn check_kept(&self, manifest: &Manifest) -> Outcome {
         let loss = |(name, old): (&ServiceName, &ServiceSpec)| match manifest.services.get(name) {
             None => Some(format!("remove the service `{name}`")),
+            Some(_)
+                if old.site.is_none()
+                    && old.labels.get(ORIGIN_LABEL.0).is_none_or(|it| it != ORIGIN_LABEL.1) =>
+            {
+                Some(format!("replace all settings of `{name}`, which were deployed from a manifest"))
+            }
             Some(new) if new.public && !old.public => Some(format!("make `{name}` public")),
             Some(new) if new.volumes.len() < old.volumes.len() => {
                 Some(format!("take a volume from `{name}`"))
@@ -94,7 +123,7 @@ impl DeployedApp {
         let hosts = has_other_hosts.then(|| "replace the app's `[[host]]` settings".to_owned());
         self.services.iter().find_map(loss).or(hosts).map_or(Ok(()), |what| {
             Err(Failure::usage(format!("nothing was deployed: without an {FILE}, this source would {what}"))
-                .fix(format!("commit an {FILE} to the app's repository; `atoll init` writes one")))
+                .fix(format!("commit the app's {FILE} to its repository, or accept that with `atoll source deploy --overwrite`")))
         })
     }
 }

@@ -8,8 +8,8 @@ use crate::artifacts::git::credentials::{DeployKey, webhook_secret};
 use crate::artifacts::git::url::{RepositoryUrl, is_branch};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{ApiToken, App, AppSource, SyncTrigger, TokenRole};
-use atoll_api_types::sources::{SourceDatabase, SourceSpec, SourceView};
+use crate::state::store::objects::{ApiToken, App, AppSource, SyncTrigger, TokenRole, VolumeSet};
+use atoll_api_types::sources::{SourceDatabase, SourceSpec, SourceView, SyncOptions};
 use atoll_model::{AppName, Image};
 use atoll_process::clock::unix_ms;
 use axum::extract::{Path, State};
@@ -114,7 +114,7 @@ pub(in crate::api) async fn show(
 /// Sets the repository or the image of an app, which need not exist yet; nothing is deployed
 #[utoipa::path(put, path = "/v1/apps/{app}/source",
     params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,),
-        ("If-None-Match" = Option<String>, Header, description = "`*`: only if neither the app nor its source exists")),
+        ("If-None-Match" = Option<String>, Header, description = "`*`: only if neither the app, its source nor its volumes exist")),
     request_body = SourceSpec,
     responses((status = 200, body = SourceView), (status = 409, body = Problem), (status = 422, body = Problem)))]
 pub(in crate::api) async fn set(
@@ -123,7 +123,8 @@ pub(in crate::api) async fn set(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (app, caller, shared) = (app_name(&app)?, request.caller.clone(), api.clone());
-    let mut spec: SourceSpec = decode(&request.body)?;
+    let spec: SourceSpec = decode(&request.body)?;
+    check_spec(&spec)?;
     let must_be_new = request.headers.contains_key(http::header::IF_NONE_MATCH);
     check_enabled(&api)?;
     change(&api, request, move |change| {
@@ -133,14 +134,18 @@ pub(in crate::api) async fn set(
             let detail = format!("the app `{app}` exists already: choose another name");
             return Err(Problem::conflict("app-exists", "The app exists", detail));
         }
+        if must_be_new && !change.tails::<VolumeSet>(&format!("{}/{app}/", caller.org)).is_empty() {
+            let detail = format!(
+                "a deleted app `{app}` has left volumes, whose data a new one would get: choose another name, or remove \
+                 them with `atoll volumes remove`"
+            );
+            return Err(Problem::conflict("app-exists", "The app exists", detail));
+        }
         if known.is_none() && change.tails::<AppSource>(&format!("{}/", caller.org)).len() >= SOURCES_MAX {
             let detail =
                 format!("an organization has at most {SOURCES_MAX} sources: remove what is not used");
             return Err(Problem::conflict("limit-reached", "There is no room", detail));
         }
-        // A request that leaves a database out must not take it from the app.
-        spec.databases.extend(known.iter().flat_map(|known| &known.spec.databases));
-        check_spec(&spec)?;
         caller.asked.note(spec.url.as_ref().or(spec.image.as_ref()).map_or("", String::as_str));
         let (by, host_key) = (caller.name.clone(), String::new());
         let source = match known {
@@ -166,7 +171,7 @@ pub(in crate::api) async fn set(
 
 /// Deploys an app from its source, with the branch's newest commit or with what the image's tag means now
 #[utoipa::path(post, path = "/v1/apps/{app}/source/syncs",
-    params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)), request_body = SyncOptions,
     responses((status = 202, body = SourceView), (status = 404, body = Problem), (status = 409, body = Problem),
         (status = 422, body = Problem)))]
 pub(in crate::api) async fn sync(
@@ -175,10 +180,11 @@ pub(in crate::api) async fn sync(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (app, caller, shared) = (app_name(&app)?, request.caller.clone(), api.clone());
+    let trigger = SyncTrigger::User(decode(&request.body)?);
     let queued = change(&api, request, move |change| {
         let source = find(change, &caller, &app)?;
         check_enabled(&shared)?;
-        Ok((StatusCode::ACCEPTED, view(&shared, &caller, sources::queue(change, source, SyncTrigger::User)?)))
+        Ok((StatusCode::ACCEPTED, view(&shared, &caller, sources::queue(change, source, trigger)?)))
     });
     queued.await.inspect(|_| api.syncs.notify())
 }

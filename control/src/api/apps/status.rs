@@ -53,6 +53,11 @@ pub(in crate::api) async fn app(
     services
         .iter_mut()
         .for_each(|service| service.warnings.extend(refusal.as_ref().map(ToString::to_string)));
+    if let Some(service) = services.first_mut() {
+        service
+            .warnings
+            .extend(api.store.read(|store| crate::apps::sources::warning(store, &caller.org, &app)));
+    }
     let world = api.world();
     let edges = world.alive_with(Role::Edge).map(|(name, seen)| EdgeView {
         node: name.to_string(),

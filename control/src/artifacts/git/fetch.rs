@@ -33,7 +33,7 @@ pub(crate) enum FetchError {
     Plaintext,
     #[error("the repository has no `{0}`: name one of its branches")]
     NoBranch(String),
-    #[error("{output}\nthe repository can't be read: {advice}")]
+    #[error("the repository can't be read: {advice}")]
     Git { output: String, advice: &'static str },
     #[error("git has not finished within {} minutes", TIMEOUT.as_secs() / 60)]
     Timeout,
@@ -207,10 +207,13 @@ fn advice(output: &str, is_ssh: bool) -> &'static str {
         true if has("Host key verification failed") => {
             "the server's host key has changed; if that is expected, set the source again"
         }
-        true => "check the URL, and add the source's deploy key to the repository",
+        _ if has("error: 5") || has("Failed to connect") || has("Connection refused") || has("timed out") => {
+            "its server is unavailable; deploy again later"
+        }
         false if has("error: 30") => {
             "the server redirects; use the URL that it gives for cloning, with `.git`"
         }
+        true => "check the URL, and add the source's deploy key to the repository",
         false => "check the URL; a private repository needs its SSH URL and a deploy key",
     }
 }

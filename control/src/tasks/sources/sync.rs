@@ -8,7 +8,7 @@ use crate::artifacts::git::url::UrlError;
 use crate::state::store::StoreError;
 use crate::state::store::objects::{ApiToken, AppSource, ClientKind, SyncTrigger, TokenRole};
 use crate::state::tokens::{hash, new_token};
-use atoll_api_types::sources::{SourceSync, SyncTask};
+use atoll_api_types::sources::{SourceSync, SyncOptions, SyncTask};
 use atoll_process::clock::unix_ms;
 use std::io;
 use std::process::Stdio;
@@ -17,6 +17,9 @@ use tokio::io::AsyncWriteExt;
 
 /// Maximum time for the builds and the deploy of a sync, and the lifetime of its token.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
+
+const FETCH_RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_secs(5), Duration::from_secs(20), Duration::from_secs(60)];
 
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
@@ -43,7 +46,21 @@ pub(super) struct Report {
 
 pub(super) async fn run(syncer: &SourceSyncer, source: &AppSource, output: &SyncOutput) -> Report {
     let mut host_key = String::new();
-    let has_succeeded = attempt(syncer, source, output, &mut host_key).await.unwrap_or_else(|error| {
+    let mut result = attempt(syncer, source, output, &mut host_key).await;
+    // Nobody waits for a webhook's sync, and providers don't deliver it again.
+    for pause in FETCH_RETRY_PAUSES.iter().filter(|_| source.running == Some(SyncTrigger::Webhook)) {
+        let Err(SyncError::Fetch(error @ (FetchError::Git { .. } | FetchError::Resolve { .. }))) = &result
+        else {
+            break;
+        };
+        output.append(&format!("{error}\ntrying again in {} s", pause.as_secs()));
+        tokio::time::sleep(*pause).await;
+        result = attempt(syncer, source, output, &mut host_key).await;
+    }
+    let has_succeeded = result.unwrap_or_else(|error| {
+        if let SyncError::Fetch(FetchError::Git { output: lines, .. }) = &error {
+            output.append(lines);
+        }
         output.append(&format!("error: {error}"));
         Some(false)
     });
@@ -86,7 +103,9 @@ async fn deploy(
     output: &SyncOutput,
 ) -> Result<bool, SyncError> {
     let (app, spec, commit) = (source.app.clone(), source.spec.clone(), output.lock().commit.clone());
-    let task = SyncTask { app, spec, commit, zone: syncer.config.zone.clone() };
+    let options =
+        if let Some(SyncTrigger::User(options)) = source.running { options } else { SyncOptions::default() };
+    let task = SyncTask { app, spec, options, commit, zone: syncer.config.zone.clone() };
     let mut command = syncer.repositories.sync_command(&issue_token(syncer, source).await?);
     command.current_dir(folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = ProcessGroup::spawn(&mut command)?;

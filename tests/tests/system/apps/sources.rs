@@ -21,7 +21,8 @@ class Git(http.server.BaseHTTPRequestHandler):
                    REQUEST_METHOD=self.command, CONTENT_TYPE=self.headers.get("content-type", ""))
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         output = subprocess.run(["git", "http-backend"], env=env, input=body, capture_output=True).stdout
-        status = b"302 Found\r\nLocation: /shop/info/refs?" + query.encode() if "moved" in path else b"200 OK"
+        status = output[len("Status: "):].splitlines()[0] if output.startswith(b"Status: ") else b"200 OK"
+        if "moved" in path: status = b"302 Found\r\nLocation: /shop/info/refs?" + query.encode()
         self.wfile.write(b"HTTP/1.0 " + status + b"\r\n" + output)
     do_POST = do_GET
     def log_message(self, *_): pass
@@ -111,9 +112,10 @@ fn a_repository_is_detected_and_each_push_is_deployed() {
         let _set = source(&platform, &["set", &url, "--branch", branch]).expect_code(0);
         fails(&platform, message);
     }
+    assert_eq!(source(&platform, &["set", &url, "-o", "json"]).json()["spec"]["branch"], "main", "it stays");
     assert!(platform.atoll().run(&["apps"]).stderr.contains("shop is not deployed"));
 
-    let view = source(&platform, &["set", &url, "-o", "json"]).expect_code(0).json();
+    let view = source(&platform, &["set", "--branch", "", "-o", "json"]).expect_code(0).json();
     let secret = view["webhook_secret"].as_str().unwrap();
     let _deployed = source(&platform, &["deploy"]).expect_code(0);
     assert_eq!(page(&platform), "one");
@@ -124,18 +126,46 @@ fn a_repository_is_detected_and_each_push_is_deployed() {
     processes::kill(platform.node("cdg1", "control").pid);
     let view = wait_until_idle(&platform);
     assert_eq!((page(&platform).as_str(), &view["sync"]["has_succeeded"]), ("two", &true.into()), "{view}");
+    // A server that fails for a moment delays a webhook's deploy.
+    let hidden = repository.folder.with_extension("away");
+    commit(&repository, &[("page", "late")]);
+    fs::rename(&repository.folder, &hidden).unwrap();
+    assert_eq!(deliver(&platform, secret), 202);
+    wait_until("it has failed", PATIENCE, || source(&platform, &[]).stdout.contains("trying again"));
+    fs::rename(&hidden, &repository.folder).unwrap();
+    let view = wait_until_idle(&platform);
+    assert_eq!(page(&platform), "late");
     let _rolled_back = platform.atoll().run(&["rollback", "shop"]).expect_code(0);
     assert_eq!(deliver(&platform, secret), 202);
-    assert_eq!((&wait_until_idle(&platform)["sync"], page(&platform).as_str()), (&view["sync"], "one"));
+    assert_eq!((&wait_until_idle(&platform)["sync"], page(&platform).as_str()), (&view["sync"], "two"));
 
     // A manifest that the repository has lost again is not replaced by a guess.
-    let manifest = "manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n[service.worker]\nrun = ['sleep', '999']\n\
-                    files = ['page']\nport = false";
+    let manifest = "manifest = 2\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nfiles = ['page']\npublic = true\n\
+                    run = ['python3', '-m', 'http.server', '$PORT']\nenv.PASSWORD = 'needed'";
     commit(&repository, &[("atoll.toml", manifest)]);
     let _deployed = source(&platform, &["deploy"]).expect_code(0);
     fs::remove_file(repository.folder.join("atoll.toml")).unwrap();
     repository.commit();
-    fails(&platform, "would remove the service `worker`");
+    fails(&platform, "would replace all settings of `web`");
+    for command in ["status", "events"] {
+        let output = platform.atoll().run(&[command, "shop"]);
+        assert!(
+            (output.stdout + &output.stderr).contains("source has failed: nothing was deployed"),
+            "{command}"
+        );
+    }
+    let _deployed = source(&platform, &["deploy", "--overwrite"]).expect_code(0);
+
+    let database =
+        "python3 -c \"import sqlite3; sqlite3.connect('notes.db').execute('create table notes (n)')\"";
+    let _written = platform.atoll().run(&["exec", "shop/web", "--", "sh", "-c", database]).expect_code(0);
+    wait_until("it is found", PATIENCE, || {
+        platform.atoll().run(&["status", "shop"]).stderr.contains("notes.db")
+    });
+    commit(&repository, &[("page", "three")]);
+    fails(&platform, "the SQLite database `notes.db` outside a volume");
+    let _deployed = source(&platform, &["deploy", "--leave-data"]).expect_code(0);
+    assert_eq!(page(&platform), "three");
     std::os::unix::fs::symlink(platform.data().join("dev.json"), repository.folder.join("leak")).unwrap();
     repository.commit();
     fails(&platform, "`leak` leads out of the repository");

@@ -1,6 +1,6 @@
 //! The source of an app.
 
-use atoll_api_types::sources::{SourceSpec, SourceSync};
+use atoll_api_types::sources::{SourceSpec, SourceSync, SyncOptions};
 use atoll_model::{AppName, ObjectId, OrgName};
 use serde::{Deserialize, Serialize};
 
@@ -30,13 +30,24 @@ pub(crate) struct AppSource {
     pub last: Option<SourceSync>,
 }
 
-/// Why a source is synced. Of two triggers, the greater one counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Why a source is synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum SyncTrigger {
     /// It deploys only a commit other than the last one.
     Webhook,
-    User,
+    User(SyncOptions),
+}
+
+impl SyncTrigger {
+    /// The trigger of one sync that stands for two. A webhook adds nothing to a person's request.
+    #[must_use]
+    pub(crate) const fn after(self, earlier: Option<Self>) -> Self {
+        match (self, earlier) {
+            (Self::Webhook, Some(earlier)) => earlier,
+            _ => self,
+        }
+    }
 }
 
 impl AppSource {
