@@ -173,6 +173,14 @@ fn angular_output(folder: &Folder<'_>) -> Option<String> {
     Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
 }
 
+/// Builds the scripts and styles of a program in another language, if its `package.json` does that with Vite.
+pub(crate) fn with_assets(folder: &Folder<'_>, program: Program) -> Program {
+    match Package::read(folder).filter(|package| package.uses("vite") && package.script("build").is_some()) {
+        Some(package) => package.build_assets(program),
+        None => program,
+    }
+}
+
 /// The build alone, for the commands of a Procfile.
 pub(crate) fn dependencies(folder: &Folder<'_>) -> Option<Program> {
     Some(with_services(folder, &Package::read(folder)?, Program::new("Node")))

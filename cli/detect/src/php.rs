@@ -31,6 +31,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     }
     if is_laravel {
         program = program.variable("APP_ENV", "production").variable("LOG_CHANNEL", "stderr");
+        program = crate::node::with_assets(folder, program);
         program.secrets.insert("APP_KEY".to_owned(), 32);
         program.release_command = owned(&["php", "artisan", "migrate", "--force"]);
         program.sqlite = Some(Sqlite::InInstance);
@@ -57,6 +58,15 @@ fn heroku_root(folder: &Folder<'_>) -> Option<String> {
 mod tests {
     use crate::ContainerEngine;
     use crate::tests::{check, check_with};
+
+    #[test]
+    fn laravel_s_assets_are_built() {
+        let package =
+            ("package.json", r#"{"scripts":{"build":"vite build"},"devDependencies":{"vite":"7"}}"#);
+        let files = &[("artisan", ""), ("public/index.php", ""), package];
+        check(&[(files, &["node = \"*\"", "npm install\nnpm run build"])]);
+        check_with(ContainerEngine::Present, &[(files, &["nodejs npm", "npm run build", "!node ="])]);
+    }
 
     #[test]
     fn cases() {

@@ -182,6 +182,9 @@ impl Program {
     pub(crate) fn in_container(mut self) -> Self {
         let Some(image) = self.runtime.as_ref().map(|runtime| runtime.image.clone()) else { return self };
         self.build_mut().image = Some(image);
+        // The image gets further runtimes from `image_setup`.
+        let own = self.runtime.as_ref().map(|runtime| runtime.name);
+        self.build_mut().runtime.retain(|name, _| Some(name.as_str()) == own);
         if !self.image_setup.is_empty() {
             let setup = self.image_setup.join("\n");
             let install = &mut self.build_mut().install;

@@ -32,6 +32,9 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     } else {
         Program::new("Ruby, with Rack").run(&["bundle", "exec", "rackup", "-o", "127.0.0.1", "-p", "$PORT"])
     };
+    if folder.has("package.json") || uses("execjs") {
+        program = program.note("warning: the build provides no Node; if the app needs it, add `node` to `build.runtime`, or use a Dockerfile");
+    }
     program = program.variable("RACK_ENV", "production");
     program = program.variable("BUNDLE_PATH", "vendor/bundle").variable("BUNDLE_WITHOUT", "development:test");
     let (env, is_locked) = (program.env.clone(), folder.uploads("Gemfile.lock"));

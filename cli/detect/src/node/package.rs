@@ -12,6 +12,7 @@ const LOCK_FILES: &[&str] =
 /// With these, an installation reads more than `package.json` and the lock file.
 const INSTALL_SCRIPTS: &[&str] = &["preinstall", "install", "postinstall", "prepare"];
 const INSTALL_SETTINGS: &[&str] = &[".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "patches"];
+const INSTALL_NODE: &str = "apt-get update -q && apt-get install -qy --no-install-recommends nodejs npm";
 const MANAGER_FOLDER: &str = ".package-manager";
 
 pub(super) struct Package<'r> {
@@ -69,7 +70,7 @@ impl<'r> Package<'r> {
 
     /// Adds the installation, the `build` script and the version of Node.
     pub(super) fn built(&self, mut program: Program) -> Program {
-        let lock = LOCK_FILES.iter().copied().find(|name| self.root.uploads(name));
+        let lock = self.lock_file();
         let (manager, install) = self.manager(lock);
         if self.dependencies().next().is_some() || self.is_member() || self.is_workspace_root() {
             let build = program.build_mut();
@@ -99,12 +100,32 @@ impl<'r> Package<'r> {
         }
         program.notes.extend(lock.and_then(|lock| self.mismatch(lock, &manager)));
         program.builds_at_root = self.is_member();
+        let version = self.version();
+        program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
+    }
+
+    /// Adds the `build` script to a program in another language, whose pages need its assets.
+    pub(super) fn build_assets(&self, mut program: Program) -> Program {
+        let (manager, install) = self.manager(self.lock_file());
+        program.image_setup.push(INSTALL_NODE);
+        program.build_mut().runtime.insert("node".to_owned(), self.version().required);
+        let steps = [
+            format!("{manager} {install}"),
+            format!("{manager} run build"),
+            "rm -rf node_modules".to_owned(),
+        ];
+        steps.iter().fold(program, |program, step| program.build_step(step))
+    }
+
+    fn lock_file(&self) -> Option<&'static str> {
+        LOCK_FILES.iter().copied().find(|name| self.root.uploads(name))
+    }
+
+    fn version(&self) -> version::Version {
         let files = [".nvmrc", ".node-version"].map(|name| self.root.read(name));
         let engines =
             [&self.json, &self.root_json].map(|json| json["engines"]["node"].as_str().map(str::to_owned));
-        let version =
-            RELEASES.named(files.into_iter().chain([version::of_tool(&self.root, "nodejs")]).chain(engines));
-        program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
+        RELEASES.named(files.into_iter().chain([version::of_tool(&self.root, "nodejs")]).chain(engines))
     }
 
     /// The step that puts the package manager and Bun into the result, if the command, a script or the Procfile may call
