@@ -17,7 +17,19 @@ const ENDS: &[&str] = &[
     "REDISCLI_AUTH",
 ];
 /// Words that follow such an end, as a number does, to tell several secrets apart.
-const QUALIFIERS: &[&str] = &["PROD", "PRODUCTION", "STAGING", "DEV", "OLD", "NEW", "PREVIOUS", "BASE64"];
+const QUALIFIERS: &[&str] = &[
+    "PROD",
+    "PRODUCTION",
+    "STAGING",
+    "DEV",
+    "OLD",
+    "NEW",
+    "PREVIOUS",
+    "BASE64",
+    "HASH",
+    "ACCESS",
+    "REFRESH",
+];
 /// Ends of names whose values only look like it.
 const HARMLESS_ENDS: &[&str] = &["PUBLIC_KEY", "PUBLISHABLE_KEY", "SITE_KEY"];
 /// Beginnings of values that services give to keys and tokens.
@@ -33,6 +45,8 @@ const BEGINNINGS: &[&str] = &[
     "xoxp-",
     "AKIA",
     "eyJhbGci",
+    "https://hooks.slack.com/",
+    "https://discord.com/api/webhooks/",
 ];
 
 /// The note for a build argument that looks like a secret.

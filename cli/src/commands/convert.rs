@@ -26,6 +26,11 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
         let changed = new.services.iter().filter(|(name, spec)| old.services.get(*name) != Some(spec));
         changes = changed.flat_map(|(name, spec)| consequences(name, old.services.get(name), spec)).collect();
         changes.extend(new.builds.keys().map(|name| format!("{name}: its build gets a committed .env")));
+        let is_proxied = |spec: &ServiceSpec| spec.public && spec.site.is_none();
+        changes.extend(new.services.values().any(is_proxied).then(|| {
+            "edges no longer store responses without `Cache-Control` or `Expires`, unless a rule has `heuristic = true`"
+                .to_owned()
+        }));
         let sites = new.sites.keys().filter(|name| !new.builds.contains_key(*name));
         changes.extend(sites.map(|name| {
             format!("{name}: files that git ignores are not published, unless its folder is generated")

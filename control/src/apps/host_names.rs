@@ -177,7 +177,7 @@ pub(crate) fn keep_primary(
     Ok(app)
 }
 
-fn is_manifest_2(specs: &Specs) -> bool {
+pub(super) fn is_manifest_2(specs: &Specs) -> bool {
     specs.values().any(|spec| spec.network_identity)
 }
 

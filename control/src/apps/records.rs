@@ -68,8 +68,10 @@ pub(crate) fn publish(
     reached.extend(serving.and_then(|deploy| host_names::former_primary(change, deploy)));
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;
     let mut present = super::domain_ownership::of_app(change, org, app);
+    let is_starting = deploy.as_ref().is_some_and(|deploy| deploy.state == DeployState::Running);
     let address = format!("{app}.{}", context.zone);
-    let public = PublicServices { address, names: &names, specs: &specs, hosts: hosts.all().collect() };
+    let public =
+        PublicServices { address, names: &names, specs: &specs, hosts: hosts.all().collect(), is_starting };
     for domain in &mut present {
         let wish = certificate_wish(&hosts.now, &domain.domain);
         let updated = public.assign(Domain { wish, ..domain.clone() });
@@ -84,7 +86,8 @@ pub(crate) fn publish(
     let protected = hosts.all().filter(|_| !services.is_empty());
     let (mut newest, unused) =
         edge_secrets::publish(change, context.certificates.sealer(), (org, app), protected);
-    let mut regions = BTreeMap::new();
+    // COMPAT(3a0bc0ae): a guessed lifetime can share a private file, and serves the pages of earlier deploys.
+    let (mut regions, has_heuristic) = (BTreeMap::new(), !host_names::is_manifest_2(&specs));
     for (service, _) in &mut services {
         routes::keep_selected(change, &hosts, service, context.now_ms)?;
     }
@@ -107,7 +110,8 @@ pub(crate) fn publish(
             forget_virtual_hosts(change, service, 0);
         } else {
             let subsets = routes::subsets(change, &hosts, org, app);
-            let of_routes = OfRoutes { hosts: &hosts, subsets: &subsets, cookie_key: &cookie_key };
+            let of_routes =
+                OfRoutes { hosts: &hosts, subsets: &subsets, cookie_key: &cookie_key, has_heuristic };
             newest = newest.max(virtual_hosts(change, service, domains, has_name, &of_routes));
         }
         for domain in names.of(name) {

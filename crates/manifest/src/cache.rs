@@ -43,6 +43,7 @@ pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Opti
         tier: read_tier(table, problems),
         bypass: read_bypass(table, problems),
         compress: table.boolean("compress", problems).unwrap_or(true),
+        heuristic: table.boolean("heuristic", problems),
         path: path?,
     })
 }

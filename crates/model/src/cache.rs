@@ -120,6 +120,10 @@ pub struct CacheRule {
     /// Whether responses may be stored and sent compressed.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
     pub compress: bool,
+    /// Whether responses without caching instructions are stored, with a lifetime from `Last-Modified`. Default: not
+    /// with `manifest = 2`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heuristic: Option<bool>,
 }
 
 /// The query parameters in the cache key. Names are compared as they appear in the URL, without decoding. A `*` at the
@@ -205,6 +209,7 @@ impl CacheRule {
             tier: Tier::Local,
             bypass: None,
             compress: true,
+            heuristic: None,
         }
     }
 
@@ -396,6 +401,7 @@ mod tests {
             tier: Tier::None,
             bypass: Some("request.path == '/a'".parse().unwrap()),
             compress: false,
+            heuristic: None,
             ..rule()
         };
         assert_eq!(

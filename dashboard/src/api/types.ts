@@ -574,6 +574,8 @@ export type CacheRule = {
   compress?: boolean;
   /** Also caches responses that forbid it, and removes their `Set-Cookie`. Needs `ttl_s`. */
   force?: boolean;
+  /** Whether responses without caching instructions are stored, with a lifetime from `Last-Modified`. Default: not with `manifest = 2`. */
+  heuristic?: boolean | null;
   /** Turns the cache off. */
   off?: boolean;
   /** The paths to which the rule applies. */

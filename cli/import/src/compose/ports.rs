@@ -212,8 +212,8 @@ pub(super) fn keep_served(drafts: &mut [Draft], deployed: &DeployedApp, notes: &
         if draft.ports.is_empty() {
             let (line, key) = (draft.service.line, draft.key_of("ports"));
             let what = format!(
-                "it serves visitors on port {number} until its successor is healthy: name another port in `expose` if \
-                 it no longer listens there"
+                "it keeps port {number} for this deploy, in case the app's address must stay with it until another \
+                 service is healthy: name another port in `expose` if it no longer listens there"
             );
             notes.lost(line, &key, what);
             draft.ports.push(Port::unpublished(line, number));

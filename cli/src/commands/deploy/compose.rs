@@ -326,11 +326,13 @@ impl Preparation {
         for (name, spec) in with_data {
             for (variable, reference) in &spec.secrets {
                 let is_changed = changed.iter().any(|secret| secret.name == reference.secret.as_str());
-                if is_changed && INITIAL_PASSWORDS.contains(&variable.trim_end_matches("_FILE")) {
+                let path = format!("/run/secrets/{variable}");
+                let pointers = spec.env.iter().filter(|(_, value)| **value == path).map(|(name, _)| name);
+                let is_initial = |name: &&String| INITIAL_PASSWORDS.contains(&name.trim_end_matches("_FILE"));
+                if let Some(variable) = pointers.chain([variable]).find(is_initial).filter(|_| is_changed) {
                     out::note(&format!(
-                        "warning: {variable} has changed, but `{name}` reads that only when its volume is empty: clients with \
-                         the new password are refused until you set it in the database too; to go back, deploy the \
-                         previous value"
+                        "warning: {variable} has changed, but `{name}` reads that only when its volume is empty: unless \
+                         the database has this password already, its clients are refused until you set it there too"
                     ));
                 }
             }

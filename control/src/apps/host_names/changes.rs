@@ -48,7 +48,13 @@ pub(in crate::apps) fn plan(
         plan.push(planned("remove", domain, detail));
     }
     let (address, hosts) = (format!("{}.{zone}", app.app), routes::hosts_of(change, org, &app.app).routing);
-    let public = |names, specs, hosts| PublicServices { address: address.clone(), names, specs, hosts };
+    let public = |names, specs, hosts| PublicServices {
+        address: address.clone(),
+        names,
+        specs,
+        hosts,
+        is_starting: false,
+    };
     let before = public(&before, &standing, hosts.iter().collect());
     let after = public(&after, &app.services, app.hosts.iter().collect());
     for domain in domain_ownership::of_app(change, org, &app.app).into_iter().filter(|domain| domain.own) {

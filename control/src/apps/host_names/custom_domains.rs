@@ -11,6 +11,8 @@ pub(in crate::apps) struct PublicServices<'a> {
     pub names: &'a HostNames,
     pub specs: &'a Specs,
     pub hosts: Vec<&'a HostSpec>,
+    /// Whether a deploy runs, so that a public service may not be healthy yet.
+    pub is_starting: bool,
 }
 
 impl PublicServices<'_> {
@@ -29,11 +31,13 @@ impl PublicServices<'_> {
         if domain.cluster.service == *primary {
             domain.first_primary.get_or_insert_with(|| primary.clone());
         }
+        let Some(own) = domain.first_primary.clone() else { return domain };
+        if own == *primary || (self.contains(&own) && !self.is_starting) {
+            domain.cluster.service = own;
         // COMPAT(3a0bc0ae): before `manifest = 2`, a domain stays with its service.
-        let follows =
-            domain.first_primary.is_some() && is_manifest_2(self.specs) && !self.lacks_guards(&domain);
-        if domain.first_primary.as_ref() == Some(primary)
-            || (follows && !self.contains(&domain.cluster.service))
+        } else if !self.contains(&domain.cluster.service)
+            && is_manifest_2(self.specs)
+            && !self.lacks_guards(&domain)
         {
             domain.cluster.service = primary.clone();
         }

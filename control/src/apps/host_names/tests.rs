@@ -188,7 +188,8 @@ async fn a_custom_domain_follows_in_several_steps_and_returns_but_passes_no_guar
         (app(&["front", "web"], true), Some("front")),
         (guarded, None),
         (app(&["-front", "web"], true), Some("web")),
-        (app(&["front", "web"], true), Some("web")),
+        (app(&["front", "web"], true), Some("front")),
+        (app(&["-front", "web"], true), Some("web")),
         (app(&["front", "-web"], true), Some("front")),
     ] {
         let answer = deploy(&platform, "", app).await;

@@ -30,6 +30,7 @@ const CACHE_KEYS: &[(&str, &str)] = &[
     ("tier", "tier"),
     ("bypass", "bypass"),
     ("compress", "compress"),
+    ("heuristic", "heuristic"),
 ];
 
 /// A host that would change.

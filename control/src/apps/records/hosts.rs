@@ -6,7 +6,7 @@ use crate::state::store::objects::{CertificateWish, Domain, Service, StoredCerti
 use crate::state::store::{Change, Store, StoreError};
 use atoll_acme::ChallengeKind;
 use atoll_model::{
-    AcmeChallenge, ClientAuthMode, ClusterName, HostSpec, HostTls, Kind, Protection, TlsVersion,
+    AcmeChallenge, CacheRule, ClientAuthMode, ClusterName, HostSpec, HostTls, Kind, Protection, TlsVersion,
 };
 use atoll_wire::record;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -87,7 +87,7 @@ fn virtual_host(
     key: &str,
     domains: Vec<String>,
     is_default: bool,
-    OfRoutes { hosts, subsets, cookie_key }: &OfRoutes<'_>,
+    OfRoutes { hosts, subsets, cookie_key, has_heuristic }: &OfRoutes<'_>,
 ) -> u64 {
     let cluster = &service.cluster;
     let host_routes = routes::host_routes(&hosts.routing, &domains);
@@ -100,7 +100,7 @@ fn virtual_host(
     let mut body = record::VirtualHost {
         org: cluster.org.to_string(),
         app: cluster.app.to_string(),
-        cache: cache_rules(hosts, &domains),
+        cache: cache_rules(hosts, &domains, *has_heuristic),
         without_http3,
         tls,
         plain_http: plain_http(hosts, &domains),
@@ -178,6 +178,8 @@ pub(super) struct OfRoutes<'r> {
     pub(super) hosts: &'r routes::Hosts,
     pub(super) subsets: &'r [record::Subset],
     pub(super) cookie_key: &'r [u8],
+    /// Whether edges guess lifetimes where no cache rule decides that.
+    pub(super) has_heuristic: bool,
 }
 
 /// The domains on which plain HTTP is served.
@@ -261,16 +263,22 @@ pub(super) fn certificate_wish(hosts: &[HostSpec], domain: &str) -> CertificateW
 }
 
 /// The cache rules for these domains, in order. Each rule lists the domains that it applies to.
-fn cache_rules(hosts: &[HostSpec], domains: &[String]) -> Vec<record::CacheRule> {
+fn cache_rules(hosts: &[HostSpec], domains: &[String], has_heuristic: bool) -> Vec<record::CacheRule> {
+    let with_default = |rule: &CacheRule| {
+        let default = (!has_heuristic && !rule.off).then_some(false);
+        record::CacheRule::from(&CacheRule { heuristic: rule.heuristic.or(default), ..rule.clone() })
+    };
     let mut rules = Vec::new();
     for host in hosts {
         let (mut of_host, every) = (host.domains.clone(), host.domains.is_empty());
         of_host.retain(|domain| domains.contains(domain));
         if every || !of_host.is_empty() {
             let rule = |rule| record::CacheRule { domains: of_host.clone(), ..rule };
-            rules.extend(host.cache.iter().map(record::CacheRule::from).map(rule));
+            rules.extend(host.cache.iter().map(with_default).map(rule));
         }
     }
+    let all_paths = "/**".parse().ok().filter(|_| !has_heuristic);
+    rules.extend(all_paths.map(|path| with_default(&CacheRule::new(path))));
     rules
 }
 

@@ -292,4 +292,9 @@ pub(crate) const CACHE: KeyTable = key_table! {
         default: "`true`",
         text: "Whether responses are compressed",
     }
+    "heuristic" {
+        example: "heuristic = true",
+        default: "`false`; `true` with `manifest = 1`",
+        text: "Whether responses [without caching instructions](../guides/traffic/caching.md#what-is-cached) are stored",
+    }
 };

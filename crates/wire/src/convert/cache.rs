@@ -148,6 +148,7 @@ mod tests {
             tier: Tier::Regional,
             bypass: Some(r#"request.cookies["session"] != """#.parse().unwrap()),
             compress: false,
+            heuristic: None,
             ..plain.clone()
         };
         let off = CacheRule { off: true, ..plain.clone() };

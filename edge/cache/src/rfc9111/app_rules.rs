@@ -42,6 +42,7 @@ pub(crate) fn apply_rule(
 ) -> ResponseDirectives {
     let Some(rule) = rule else { return received };
     let mut ruled = received;
+    ruled.no_heuristic = rule.heuristic == Some(false);
     if rule.ttl_s.is_some() && takes_ttl(status) {
         ruled.rule_ttl = rule.ttl_s;
         if rule.force {

@@ -53,6 +53,8 @@ pub(crate) struct ResponseDirectives {
     pub rule_ttl: Option<u64>,
     /// Whether the app's rule overrides directives that forbid storing.
     pub forced: bool,
+    /// Whether the app's rule forbids heuristic freshness (RFC 9111, section 4.2.2).
+    pub no_heuristic: bool,
 }
 
 /// A request's directives, as far as a shared cache on the origin's side obeys them. `max-stale` is missing: the origin

@@ -133,7 +133,7 @@ fn lifetime(
         let until_s = only(headers, &EXPIRES).and_then(date::parse).unwrap_or(0);
         return (until_s.saturating_sub(date_s).min(SECONDS_MAX), false);
     }
-    if !(directives.public || is_heuristically_cacheable(status)) {
+    if directives.no_heuristic || !(directives.public || is_heuristically_cacheable(status)) {
         return (0, false);
     }
     let last_modified_s = only(headers, &LAST_MODIFIED).and_then(date::parse);

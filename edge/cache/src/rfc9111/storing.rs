@@ -4,8 +4,8 @@ use super::directives::{DirectiveScope, RequestDirectives, ResponseDirectives};
 use super::freshness::is_heuristically_cacheable;
 use super::vary;
 use http::header::{
-    AUTHORIZATION, CONNECTION, ETAG, EXPIRES, HeaderMap, HeaderName, LAST_MODIFIED, PROXY_AUTHENTICATE,
-    PROXY_AUTHORIZATION, SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CONNECTION, COOKIE, ETAG, EXPIRES, HeaderMap, HeaderName, LAST_MODIFIED,
+    PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{Method, StatusCode};
 
@@ -40,6 +40,8 @@ pub(crate) enum NotStored {
     Private,
     /// The request had `Authorization`, and the response does not say that it may be shared.
     Authorization,
+    /// The request had a cookie, which may be a session's, and the response says nothing about caching.
+    Cookie,
     /// The response sets a cookie, which is for one client.
     SetCookie,
     /// Its `Vary` matches no other request.
@@ -64,7 +66,7 @@ impl NotStored {
     #[must_use]
     pub(crate) fn is_of_response(self, status: StatusCode) -> bool {
         match self {
-            Self::RequestNoStore | Self::Authorization => false,
+            Self::RequestNoStore | Self::Authorization | Self::Cookie => false,
             Self::Status => !is_about_the_request(status),
             _ => true,
         }
@@ -80,6 +82,7 @@ impl NotStored {
             Self::NoStore => "no-store",
             Self::Private => "private",
             Self::Authorization => "authorization",
+            Self::Cookie => "cookie",
             Self::SetCookie => "set-cookie",
             Self::VaryAll => "vary-all",
             Self::NoUse => "no-freshness",
@@ -154,8 +157,15 @@ pub(crate) fn may_store(
         return Ok(());
     }
     let has_validator = headers.contains_key(ETAG) || headers.contains_key(LAST_MODIFIED);
-    let guessed = is_heuristically_cacheable(status) && has_validator;
-    if is_explicit(headers, directives) || guessed { Ok(()) } else { Err(NotStored::NoUse) }
+    if is_explicit(headers, directives) {
+        Ok(())
+    } else if directives.no_heuristic || !is_heuristically_cacheable(status) || !has_validator {
+        Err(NotStored::NoUse)
+    } else if request.headers.contains_key(COOKIE) {
+        Err(NotStored::Cookie)
+    } else {
+        Ok(())
+    }
 }
 
 /// Errors about how a request was put, in fields that are in no key. Another client must not get such a response
@@ -249,6 +259,7 @@ mod tests {
         }
         for (request, response, why) in [
             ("", "", NotStored::NoUse),
+            ("Cookie: a=b", "Last-Modified: x", NotStored::Cookie),
             ("", "Set-Cookie: a=b\nETag: \"a\"", NotStored::SetCookie),
             ("", "Set-Cookie: a=b\nLast-Modified: x", NotStored::SetCookie),
             ("", "Set-Cookie: a=b\nCache-Control: public, max-age=1", NotStored::SetCookie),

@@ -37,6 +37,26 @@ fn edges_answer_from_memory_and_forget_when_told() {
     a_restart_begins_empty(&platform);
 }
 
+#[test]
+fn with_manifest_2_no_lifetime_is_guessed() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let manifest = "manifest = 2\napp = 'files'\nregions.cdg.min = 1\n[service.web]\npublic = true\nfiles = ['./']\n\
+                    run = ['python3', '-m', 'http.server', '$PORT']\n\
+                    [[host]]\ncache = [{ match = { path = '/guessed' }, heuristic = true }]";
+    let folder = platform.manifest("files", manifest);
+    ["plain", "guessed"].iter().for_each(|name| std::fs::write(folder.join(name), name).unwrap());
+    platform.deploy(&folder);
+    for (path, header, expected) in [
+        ("/plain", "a: b", "no-freshness"),
+        ("/guessed", "cookie: a=b", "cookie"),
+        ("/guessed", "a: b", "stored"),
+    ] {
+        let answer = platform.curl(&platform.edges()[0], "files", path).header(header).run();
+        assert!(status(&answer).contains(expected), "{path} {answer:?}");
+    }
+}
+
 fn the_second_is_a_hit(platform: &Platform) {
     let path = format!("/hit?{FRESH}");
     let first = get(platform, &path, &[]);
