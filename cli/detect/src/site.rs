@@ -45,7 +45,11 @@ fn server_code(site: &Folder<'_>) -> Option<String> {
         let inner = entry.names();
         let is_server = !inner.is_empty() && !PARTS.contains(&name.as_str()) && has_server(&entry);
         let script = inner.iter().find(|name| name.ends_with(".php")).map(|name| join(entry.path(), name));
-        script.or_else(|| (is_server || name.ends_with(".php")).then(|| entry.path().to_owned()))
+        // A package.json with a typo may be a server's.
+        let is_unreadable = name == "package.json" && site.read_json(&name).is_none();
+        let is_code =
+            name.ends_with(".php") || ["server.js", "server.mjs", "server.ts"].contains(&name.as_str());
+        script.or_else(|| (is_server || is_unreadable || is_code).then(|| entry.path().to_owned()))
     })
 }
 
@@ -58,12 +62,20 @@ mod tests {
     use crate::tests::check;
 
     #[test]
+    fn a_server_that_is_not_detected_is_not_published() {
+        for file in [("package.json", "{,}"), ("server.js", "")] {
+            let files = crate::tests::Files(&[("index.html", ""), file]);
+            assert!(crate::detect(&files, crate::ContainerEngine::Missing).is_err(), "{file:?}");
+        }
+    }
+
+    #[test]
     fn cases() {
         check(&[
             (&[("index.html", "")], &["static = \".\"", "!run ="]),
             (&[("index.html", ""), ("backend/app.py", "")], &["[service.backend]", "!static ="]),
             (&[("dist/index.html", "")], &["static = \"dist\"", "!build"]),
-            (&[("index.html", ""), ("package.json", "{")], &["no known build in package.json"]),
+            (&[("index.html", ""), ("package.json", "{}")], &["no known build in package.json"]),
         ]);
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 /// A repository's files, and what its description has; with `!` in front, what it does not have.
 pub(crate) type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
 
-struct Files<'a>(&'a [(&'a str, &'a str)]);
+pub(crate) struct Files<'a>(pub(crate) &'a [(&'a str, &'a str)]);
 
 impl Repository for Files<'_> {
     fn read(&self, path: &str) -> Option<String> {

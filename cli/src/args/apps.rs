@@ -35,6 +35,9 @@ pub(crate) struct DeployArgs {
     /// Whether the files were pushed to control, where nothing may be built.
     #[arg(skip)]
     pub is_pushed: bool,
+    /// Whether it fails if it would discard data outside of volumes, since nobody reads its warnings.
+    #[arg(skip)]
+    pub is_unattended: bool,
     /// The commit that was pushed.
     #[arg(skip)]
     pub source: Option<atoll_api_types::deploys::DeploySource>,

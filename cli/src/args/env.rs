@@ -58,4 +58,7 @@ pub(crate) struct EnvRolloutArgs {
     /// Don't wait for the new instances
     #[arg(long, conflicts_with = "no_deploy")]
     pub no_wait: bool,
+    /// Deploy although instances have a database or uploads outside of volumes, which are then lost
+    #[arg(long, conflicts_with = "no_deploy")]
+    pub leave_data: bool,
 }

@@ -75,9 +75,19 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         return Err(Failure::failed("nothing was deployed")
             .fix("copy the data out with `atoll exec`, and add a volume for it"));
     }
+    let keeps_data = args.is_unattended && !args.leave_data;
+    let check_data =
+        || warnings::refuse_data_loss(&api, manifest.app.as_str(), "atoll source deploy --leave-data");
+    if keeps_data {
+        check_data().await?;
+    }
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await;
     let app = app.inspect_err(|failure| print_build_failure(&manifest, failure, global))?;
+    // An instance may have begun to write during the build.
+    if keeps_data {
+        check_data().await?;
+    }
     let deploy = async {
         preparation.run(&api, &manifest, &app, &check_query).await?;
         let query = query(parameters.chain(preparation.parameters()));

@@ -142,6 +142,9 @@ async fn apply(app: &str, mut edit: Value, rollout: EnvRolloutArgs, global: &Glo
     let (api, shown) = (api_to_change(global)?, out::harmless(app));
     edit["deploy"] = (!rollout.no_deploy).into();
     if !rollout.no_deploy {
+        if !rollout.leave_data {
+            warnings::refuse_data_loss(&api, app, "--leave-data").await?;
+        }
         warnings::note_before_change(&api, app, None).await;
     }
     let mut answer = send(&api, app, &edit).await.map_err(|failure| busy_fix(failure, app))?;

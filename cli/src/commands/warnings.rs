@@ -1,8 +1,10 @@
 //! Warnings about instances and lost hosts, for `status` and the commands that change an app.
 
 use crate::api::{Api, encode};
+use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
+use atoll_api_types::decode;
 use atoll_api_types::deploys::Cause;
 use atoll_api_types::jobs::JobView;
 use atoll_api_types::states::InstanceState;
@@ -35,8 +37,17 @@ pub(super) async fn note_before_change(api: &Api, app: &str, service: Option<&st
     !losses.is_empty()
 }
 
+/// Fails if replacing an app's instances would discard data. `command` is the one that accepts that.
+pub(super) async fn refuse_data_loss(api: &Api, app: &str, command: &str) -> Outcome {
+    let Some(status) = api.get_if_known(&format!("/v1/status/{}", encode(app))).await? else { return Ok(()) };
+    let Some(loss) = data_losses(&decode(&status)?, None).pop_first() else { return Ok(()) };
+    Err(Failure::failed(out::harmless(&format!("nothing was deployed: {loss}"))).fix(format!(
+        "copy it out with `atoll exec`, and give the app a volume for it; `{command}` goes on without it"
+    )))
+}
+
 /// Names the data that the instances of an app, or of one service, have outside of volumes.
-pub(super) fn data_losses(status: &AppStatus, service: Option<&str>) -> BTreeSet<String> {
+fn data_losses(status: &AppStatus, service: Option<&str>) -> BTreeSet<String> {
     let instances =
         status.instances.iter().filter(|one| !one.draining && service.is_none_or(|name| name == one.service));
     BTreeSet::from_iter(instances.flat_map(|instance| {

@@ -6,10 +6,9 @@ use crate::args::{AddArgs, Database, DatabaseRuntime, DeployArgs, Global, InitAr
 use crate::commands::add::edit::ManifestText;
 use crate::commands::connect::database_of;
 use crate::commands::init::{Draft, FILE};
-use crate::commands::{add, api, deploy, launch, scaffold, warnings};
+use crate::commands::{add, api, deploy, launch, scaffold};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
-use atoll_api_types::decode;
 use atoll_api_types::sources::{SourceDatabase, SyncTask};
 use atoll_manifest::Manifest;
 use atoll_model::{RegionName, ServiceName, ServiceSpec};
@@ -54,27 +53,17 @@ pub(super) async fn run(global: &Global) -> Outcome {
         if !task.options.overwrite {
             deployed.check_kept(&deploy::parse_manifest(Path::new(FILE))?)?;
         }
-        if !task.options.leave_data {
-            check_no_data_is_discarded(&task, global).await?;
-        }
     }
-    let args = DeployArgs { leave_data: task.options.leave_data, ..git_hook::deploy_args(source, None) };
+    let args = DeployArgs {
+        leave_data: task.options.leave_data,
+        is_unattended: true,
+        ..git_hook::deploy_args(source, None)
+    };
     launch::deploy_and_check(&args, is_generated, Some(&task.zone), global).await?;
     if deployed.services.is_empty() {
         launch::note_unused_databases(global).await?;
     }
     Ok(())
-}
-
-/// Nobody reads the warning with which `atoll deploy` goes on, and nobody has chosen where the app keeps its data.
-async fn check_no_data_is_discarded(task: &SyncTask, global: &Global) -> Outcome {
-    let status = api(global)?.get_if_known(&format!("/v1/status/{}", task.app)).await?;
-    let losses = status.as_ref().map(decode).transpose()?.map(|status| warnings::data_losses(&status, None));
-    let Some(loss) = losses.into_iter().flatten().next() else { return Ok(()) };
-    Err(Failure::usage(out::harmless(&format!("nothing was deployed: {loss}"))).fix(format!(
-        "copy it out with `atoll exec`, and commit an {FILE} with a volume for it; or give it up with \
-         `atoll source deploy --leave-data`"
-    )))
 }
 
 impl DeployedApp {
@@ -109,6 +98,9 @@ impl DeployedApp {
                     && old.labels.get(ORIGIN_LABEL.0).is_none_or(|it| it != ORIGIN_LABEL.1) =>
             {
                 Some(format!("replace all settings of `{name}`, which were deployed from a manifest"))
+            }
+            Some(new) if new.site.is_some() && old.site.is_none() => {
+                Some(format!("publish the files of `{name}` in place of running it"))
             }
             Some(new) if new.public && !old.public => Some(format!("make `{name}` public")),
             Some(new) if new.volumes.len() < old.volumes.len() => {

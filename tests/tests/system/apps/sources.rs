@@ -164,6 +164,13 @@ fn a_repository_is_detected_and_each_push_is_deployed() {
     });
     commit(&repository, &[("page", "three")]);
     fails(&platform, "the SQLite database `notes.db` outside a volume");
+    assert!(
+        platform
+            .atoll()
+            .run(&["env", "set", "A=b", "--app", "shop"])
+            .stderr
+            .contains("`--leave-data` goes on")
+    );
     let _deployed = source(&platform, &["deploy", "--leave-data"]).expect_code(0);
     assert_eq!(page(&platform), "three");
     std::os::unix::fs::symlink(platform.data().join("dev.json"), repository.folder.join("leak")).unwrap();

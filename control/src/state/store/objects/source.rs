@@ -40,11 +40,11 @@ pub(crate) enum SyncTrigger {
 }
 
 impl SyncTrigger {
-    /// The trigger of one sync that stands for two. A webhook adds nothing to a person's request.
+    /// The trigger of one sync that stands for two. A person's consent does not cover what is pushed later.
     #[must_use]
-    pub(crate) const fn after(self, earlier: Option<Self>) -> Self {
+    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
         match (self, earlier) {
-            (Self::Webhook, Some(earlier)) => earlier,
+            (Self::Webhook, Some(Self::User(_))) => Self::User(SyncOptions::default()),
             _ => self,
         }
     }
