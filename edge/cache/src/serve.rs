@@ -340,6 +340,12 @@ impl<O: Origin> CacheExchange<'_, O> {
         match in_flight.progressed().await {
             Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some(NOT_SHARED)),
             Progress::Failed(refusal) => Attempt::Failed(refusal),
+            Progress::Streaming(head, _) if !head.freshness.is_reusable() => {
+                Attempt::Direct(why, Some(NOT_SHARED))
+            }
+            Progress::Validated(object) if !object.head.freshness.is_reusable() => {
+                Attempt::Direct(why, Some(NOT_SHARED))
+            }
             Progress::Streaming(..) | Progress::Validated(_) | Progress::StaleIfError(_) => {
                 self.shared(in_flight, why, None, None).await
             }

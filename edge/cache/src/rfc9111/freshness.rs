@@ -90,6 +90,13 @@ impl Freshness {
         signed(self.lifetime_s).saturating_sub(signed(self.age_s(now_ms)))
     }
 
+    /// Whether it may ever answer another request without validation, as a collapsed one is answered (RFC 9111, section 4).
+    /// If not, the origin wants to see each request, perhaps to authorize it.
+    #[must_use]
+    pub(crate) const fn is_reusable(&self) -> bool {
+        !self.always_validate && (self.lifetime_s > 0 || self.while_revalidate_s > 0)
+    }
+
     /// How the response may be used for a request, now.
     #[must_use]
     pub(crate) fn usable(&self, now_ms: u64, request: &RequestDirectives) -> Usability {

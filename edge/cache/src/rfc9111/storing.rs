@@ -40,7 +40,7 @@ pub(crate) enum NotStored {
     Private,
     /// The request had `Authorization`, and the response does not say that it may be shared.
     Authorization,
-    /// The request had a cookie, which may be a session's, and the response says nothing about caching.
+    /// The request had a cookie, which may be a session's, and the response does not say that it may be shared.
     Cookie,
     /// The response sets a cookie, which is for one client.
     SetCookie,
@@ -157,11 +157,17 @@ pub(crate) fn may_store(
         return Ok(());
     }
     let has_validator = headers.contains_key(ETAG) || headers.contains_key(LAST_MODIFIED);
+    let has_cookie = request.headers.contains_key(COOKIE);
     if is_explicit(headers, directives) {
-        Ok(())
+        // A bare `max-age` is often meant for the browser of a user who has signed in.
+        if has_cookie && directives.no_heuristic && !for_all && !directives.targeted {
+            Err(NotStored::Cookie)
+        } else {
+            Ok(())
+        }
     } else if directives.no_heuristic || !is_heuristically_cacheable(status) || !has_validator {
         Err(NotStored::NoUse)
-    } else if request.headers.contains_key(COOKIE) {
+    } else if has_cookie {
         Err(NotStored::Cookie)
     } else {
         Ok(())

@@ -245,6 +245,30 @@ async fn many_who_wait_cost_one_question() {
 }
 
 #[tokio::test]
+async fn a_response_that_needs_validation_goes_to_no_waiting_request() {
+    local(async {
+        for fields in [
+            "cache-control: public, max-age=0\netag: \"a\"",
+            "cache-control: no-cache, max-age=60\netag: \"a\"",
+        ] {
+            let (send, pieces) = mpsc::channel(4);
+            let (cache, stand) =
+                (cache(), Stand::with([Script::Slowly(fields, pieces), Script::Answer(403, "", "no")]));
+            let (leader_cache, leader_stand) = (Arc::clone(&cache), stand.clone());
+            let _leader =
+                tokio::task::spawn_local(async move { ask(&leader_cache, &leader_stand, get(&[])).await });
+            send.send(Ok(Bytes::from_static(b"private"))).await.unwrap();
+            settle().await;
+            let second = tokio::task::spawn_local(async move { ask(&cache, &stand, get(&[])).await });
+            settle().await;
+            drop(send);
+            assert_eq!(second.await.unwrap().unwrap().0, 403, "{fields}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn all_read_it_as_it_comes_and_the_first_may_go() {
     local(async {
         let (send, pieces) = mpsc::channel(4);
