@@ -22,6 +22,8 @@ pub(crate) struct App {
     pub(crate) left_out: Vec<String>,
     /// Whether the reader has settled how services find each other, and in how many places they run.
     pub(crate) uses_service_names: bool,
+    /// Whether edges store none of its responses.
+    pub(crate) bypasses_cache: bool,
     pub(crate) secrets: SecretValues,
     /// See [`crate::Import::start_first`].
     pub(crate) start_first: Vec<String>,
@@ -258,6 +260,10 @@ pub(crate) struct Concurrency {
 impl Service {
     pub(crate) fn new(name: impl Into<String>, line: usize) -> Self {
         Self { name: name.into(), line, ..Self::default() }
+    }
+
+    pub(crate) const fn is_served_by_edges(&self) -> bool {
+        self.public && matches!(self.protocol, Protocol::Http | Protocol::Http2)
     }
 
     /// Takes over a command with the variables in front of it.

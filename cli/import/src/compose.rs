@@ -164,6 +164,7 @@ fn read_project(
         name: Some(LocatedText { text: name.to_string(), line: 1 }),
         services: drafts.into_iter().map(|draft| draft.service).collect(),
         uses_service_names: true,
+        bypasses_cache: true,
         secrets,
         start_first,
         ..App::default()

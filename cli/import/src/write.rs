@@ -35,7 +35,15 @@ pub(crate) fn manifest(app: &App, name: &AppName, options: &Options<'_>, notes: 
     for service in &app.services {
         text += &of_service(service, app, options, scale);
     }
-    text + &routes(app) + &left_behind(options.file, notes)
+    text + &routes(app) + cache_rules(app) + &left_behind(options.file, notes)
+}
+
+fn cache_rules(app: &App) -> &'static str {
+    if !app.bypasses_cache || !app.services.iter().any(Service::is_served_by_edges) {
+        return "";
+    }
+    "\n# As before, every request reaches the app. Without this, edges cache what its headers allow.\n\
+     [[host]]\ncache = [{ match = { path = \"/**\" }, off = true }]\n"
 }
 
 fn routes(app: &App) -> String {
@@ -127,7 +135,7 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if let Some(schedule) = service.schedule {
         let _ = writeln!(text, "schedule = \"{schedule}\"");
     }
-    if service.public && matches!(service.protocol, Protocol::Http | Protocol::Http2) {
+    if service.is_served_by_edges() {
         text += if service.primary { "public = true\nprimary = true\n" } else { "public = true\n" };
     }
     if !service.calls.is_empty() {

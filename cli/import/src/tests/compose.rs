@@ -387,6 +387,12 @@ fn a_public_service_speaks_http_until_its_successor_serves() {
 }
 
 #[test]
+fn edges_cache_nothing() {
+    let (manifest, _) = deployed("services: { a: { image: a, ports: [80] } }", &[]);
+    assert!(manifest.hosts[0].cache[0].off);
+}
+
+#[test]
 fn a_published_service_can_be_primary() {
     let text = "services: { a: { image: a, ports: [80], x-atoll-primary: true }, b: { image: b, x-atoll-primary: true } }";
     let (manifest, import) = deployed(text, &[]);
