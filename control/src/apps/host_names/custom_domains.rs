@@ -28,8 +28,9 @@ impl PublicServices<'_> {
         let Some(primary) = self.names.service_of(&self.address).filter(|_| domain.own) else {
             return domain;
         };
-        if domain.cluster.service == *primary {
-            domain.first_primary.get_or_insert_with(|| primary.clone());
+        let can_return = domain.first_primary.as_ref().is_some_and(|own| self.specs.contains_key(own));
+        if domain.cluster.service == *primary && !can_return {
+            domain.first_primary = Some(primary.clone());
         }
         let Some(own) = domain.first_primary.clone() else { return domain };
         if own == *primary || (self.contains(&own) && !self.is_starting) {
@@ -44,12 +45,12 @@ impl PublicServices<'_> {
         domain
     }
 
-    /// Whether a domain would be a way around the rules of the app's own name.
+    /// Whether a domain would be a way around rules that name other domains, such as those of the primary service.
     fn lacks_guards(&self, domain: &Domain) -> bool {
         let is_guarded = |host: &&&HostSpec| {
             !host.protection.is_empty() || host.tls.iter().any(|tls| tls.client.is_some())
         };
         let mut guarded = self.hosts.iter().filter(is_guarded);
-        guarded.any(|host| host.domains.contains(&self.address) && !host.domains.contains(&domain.domain))
+        guarded.any(|host| !host.domains.is_empty() && !host.domains.contains(&domain.domain))
     }
 }

@@ -191,6 +191,9 @@ async fn a_custom_domain_follows_in_several_steps_and_returns_but_passes_no_guar
         (app(&["front", "web"], true), Some("front")),
         (app(&["-front", "web"], true), Some("web")),
         (app(&["front", "-web"], true), Some("front")),
+        (app(&["web", "admin"], true), Some("web")),
+        (app(&["-web", "admin"], true), Some("admin")),
+        (app(&["web", "admin"], true), Some("web")),
     ] {
         let answer = deploy(&platform, "", app).await;
         assert_eq!(
