@@ -168,7 +168,7 @@ mod tests {
         let kill = json!({ "instance": "i-1", "at_ms": 1_000, "stop_timeout_ms": 1_500 });
         let status = json!({ "app": "shop", "instances": [instance, instance],
             "services": [{ "service": "worker", "last_kill": kill }, { "service": "db", "last_kill": null }] });
-        let status = atoll_api_types::decode(&status).unwrap();
+        let status = decode(&status).unwrap();
         assert_eq!(of_status(&status, 2_000, 9_000), ["warning: shop/db: files are lost"]);
         let lines = of_status(&status, 0, 9_000);
         assert!(
