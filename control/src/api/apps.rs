@@ -296,7 +296,7 @@ pub(super) async fn deploy(
             preconditions.check(|| entity_tag(change, &org, &app))?;
             let compiled = options.of(change, &context, &org, compiled)?;
             let changes = plan_changes(change, &context, &org, &compiled)?;
-            warnings.extend(host_names::changes::warnings(&changes));
+            warnings.extend(host_names::warnings(change, &context.zone, (&org, &compiled), &changes));
             let plan = Plan {
                 changes,
                 limits: protection::limit_bounds(&world, &compiled),
@@ -331,7 +331,7 @@ pub(super) async fn deploy(
             return Err(Problem::conflict("not-a-preview", "Not a preview", what));
         }
         let planned = plan_changes(change, &context, &caller.org, &compiled)?;
-        warnings.extend(host_names::changes::warnings(&planned));
+        warnings.extend(host_names::warnings(change, &context.zone, (&caller.org, &compiled), &planned));
         // A preview's data is disposable.
         if !options.leave_data && !is_preview {
             volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;

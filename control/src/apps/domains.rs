@@ -11,8 +11,9 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use atoll_acme::ChallengeKind;
-use atoll_model::{AppName, ClusterName, OrgName, ServiceName};
+use atoll_model::{AppName, ClusterName, Kind, OrgName, ServiceName};
 use atoll_routing::hosts::wildcard_of;
+use atoll_wire::record::CertificateVersion;
 
 /// Maximum custom domains of an app. A change of the app looks at all of them.
 pub(crate) const OWN_DOMAINS_MAX: usize = 5_000;
@@ -62,10 +63,15 @@ pub(crate) enum DomainRefusal {
 /// The names at which an app answers. A wildcard is none that can be opened.
 #[must_use]
 pub(crate) fn names(store: &Store, org: &OrgName, app: &AppName) -> Vec<String> {
+    // A custom domain stays with its app while its service is private, but edges then get no certificate for it.
+    let is_published = |domain: &Domain| {
+        store.desired_body::<CertificateVersion>(Kind::CERTIFICATE, "", &domain.domain).is_some()
+    };
     let answers = |domain: &Domain| {
         domain.has_certificate()
             && !domain.domain.starts_with("*.")
             && is_claimed(domain, |tail| store.get(tail))
+            && (!domain.own || is_published(domain))
     };
     let all = store.filed::<Domain>(&format!("{org}/{app}/")).into_iter();
     all.filter(answers).map(|domain| domain.domain).collect()

@@ -1,10 +1,12 @@
 //! The host names of public services in the platform's zone, and how they pass from one service to another.
 
-pub(crate) mod changes;
+pub(super) mod changes;
 pub(super) mod custom_domains;
+mod protections;
 
 use super::fault::Fault;
 use super::pending::latest_deploy;
+use super::plan::PlannedChange;
 use super::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
@@ -175,6 +177,25 @@ pub(crate) fn keep_primary(
     };
     app.services.entry(chosen).and_modify(|spec| spec.primary = true);
     Ok(app)
+}
+
+/// Refuses a deploy that would move a service away from its protections.
+///
+/// COMPAT(3a0bc0ae): before `manifest = 2`, [`warnings`] has these.
+pub(super) fn faults(change: &Change<'_>, zone: &str, org: &OrgName, app: &CompiledApp) -> Vec<Fault> {
+    let moves = protections::left_behind(change, zone, org, app).into_iter();
+    let refused = moves.filter(|_| is_manifest_2(&app.services));
+    refused.map(|message| Fault { field: "hosts".to_owned(), message }).collect()
+}
+
+/// Warns of what an accepted deploy with this plan does to the app's domains.
+pub(crate) fn warnings(
+    change: &Change<'_>,
+    zone: &str,
+    (org, app): (&OrgName, &CompiledApp),
+    plan: &[PlannedChange],
+) -> Vec<String> {
+    [protections::left_behind(change, zone, org, app), changes::warnings(plan)].concat()
 }
 
 pub(super) fn is_manifest_2(specs: &Specs) -> bool {

@@ -89,6 +89,7 @@ pub(crate) fn all_faults(
     );
     all.extend(super::generated_secrets::faults(change, org, app));
     all.extend(hosts::unknown_domains(change, context, org, app));
+    all.extend(super::host_names::faults(change, &context.zone, org, app));
     all.extend(routes::unknown_subsets(change, org, app));
     all.extend(protection::missing(change, context, org, app));
     all.extend(shared_volumes::renamed_writers(change, org, app));

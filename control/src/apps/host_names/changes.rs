@@ -72,7 +72,7 @@ pub(in crate::apps) fn plan(
 }
 
 /// Names the domains of a plan that move, or that don't answer afterwards.
-pub(crate) fn warnings(plan: &[PlannedChange]) -> Vec<String> {
+pub(super) fn warnings(plan: &[PlannedChange]) -> Vec<String> {
     let domains = plan.iter().filter(|one| one.object == DOMAIN);
     let mut all = domains.filter_map(|PlannedChange { action, name, detail, .. }| match action.as_str() {
         "remove" => Some(format!("{name} stops answering: {detail}")),

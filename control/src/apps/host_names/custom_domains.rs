@@ -1,5 +1,6 @@
 //! Lets the custom domains of a primary service follow the app's own name, when that service is no longer public.
 
+use super::protections::is_protected;
 use super::{HostNames, Specs, is_manifest_2};
 use crate::state::store::objects::Domain;
 use atoll_model::{HostSpec, ServiceName};
@@ -47,10 +48,7 @@ impl PublicServices<'_> {
 
     /// Whether a domain would be a way around rules that name other domains, such as those of the primary service.
     fn lacks_guards(&self, domain: &Domain) -> bool {
-        let is_guarded = |host: &&&HostSpec| {
-            !host.protection.is_empty() || host.tls.iter().any(|tls| tls.client.is_some())
-        };
-        let mut guarded = self.hosts.iter().filter(is_guarded);
+        let mut guarded = self.hosts.iter().filter(|host| is_protected(host));
         guarded.any(|host| !host.domains.is_empty() && !host.domains.contains(&domain.domain))
     }
 }

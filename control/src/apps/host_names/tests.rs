@@ -204,5 +204,46 @@ async fn a_custom_domain_follows_in_several_steps_and_returns_but_passes_no_guar
         let service =
             served(&platform).iter().find_map(|one| one.strip_prefix("www.example.com ").map(str::to_owned));
         assert_eq!(service.as_deref(), expected);
+        let (_, deploys) = platform.call(Method::GET, "/v1/apps/shop/deploys", None, Value::Null).await;
+        assert_eq!(deploys.to_string().contains("//www.example.com"), expected.is_some(), "{deploys}");
+    }
+}
+
+fn with_rule(mut app: Value, domains: &[&str]) -> Value {
+    app["hosts"] =
+        json!([{ "domains": domains, "protection": { "auth": [{ "forward": { "to": "web" } }] } }]);
+    app
+}
+
+#[tokio::test]
+async fn a_custom_domain_passes_no_rule_of_another_service() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    deploy(&platform, "", app(&["front"], true)).await;
+    add_domain(&platform).await;
+    deploy(&platform, "", with_rule(app(&["-front", "web", "admin"], true), &["admin--shop.localhost"]))
+        .await;
+    assert_eq!(served(&platform), ["admin--shop.localhost admin", "shop.localhost web"]);
+}
+
+#[tokio::test]
+async fn a_service_does_not_move_away_from_its_protections() {
+    for has_identity in [true, false] {
+        let platform = Platform::start().await;
+        platform.reconcile(healthy);
+        let first = with_rule(app(&["web", "admin"], has_identity), &["admin--shop.localhost"]);
+        deploy(&platform, "", first).await;
+        let alone = app(&["-web", "admin"], has_identity);
+        let (status, answer) =
+            platform.call(Method::PUT, "/v1/apps/shop?dry_run=true", None, alone.clone()).await;
+        assert_eq!(status, if has_identity { 422 } else { 200 }, "{answer}");
+        assert!(
+            answer.to_string().contains("the protections of admin--shop.localhost do not apply"),
+            "{answer}"
+        );
+        for domains in [&["shop.localhost"][..], &[]] {
+            let answer = send(&platform, "dry_run=true", with_rule(alone.clone(), domains)).await;
+            assert!(!answer["warnings"].to_string().contains("protections"), "{answer}");
+        }
     }
 }
