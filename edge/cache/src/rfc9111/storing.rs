@@ -292,6 +292,24 @@ mod tests {
     }
 
     #[test]
+    fn without_heuristics_a_response_to_a_cookie_must_be_meant_for_shared_caches() {
+        let request = headers("Cookie: a=b");
+        let directives = RequestDirectives::of(&request);
+        for (response, expected) in [
+            ("Cache-Control: max-age=1", Err(NotStored::Cookie)),
+            ("Expires: 0", Err(NotStored::Cookie)),
+            ("Cache-Control: public, max-age=1", Ok(())),
+            ("Cache-Control: s-maxage=1", Ok(())),
+            ("CDN-Cache-Control: max-age=1", Ok(())),
+        ] {
+            let asked = StoringRequest { method: &Method::GET, headers: &request, directives: &directives };
+            let fields = headers(response);
+            let ruled = ResponseDirectives { no_heuristic: true, ..ResponseDirectives::of(&fields) };
+            assert_eq!(may_store(asked, StatusCode::OK, &fields, &ruled), expected, "{response}");
+        }
+    }
+
+    #[test]
     fn fields_of_one_connection_or_client_are_left_out() {
         let mut fields = headers(
             "Connection: x-a, close\nX-A: 1\nKeep-Alive: 1\nProxy-Authenticate: x\nX-B: 1\nX-C: 1\nX-D: 1\n\
