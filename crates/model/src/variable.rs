@@ -22,12 +22,18 @@ pub fn is_environment_name(name: &str) -> bool {
 /// Begins the names of the secrets that hold an app's variables, so that none replaces a secret of the manifest.
 const SECRET_PREFIX: &str = "env.";
 
+/// Whether Atoll sets this variable for each instance.
+#[must_use]
+pub fn is_platform_variable(name: &str) -> bool {
+    name == "PORT" || name.starts_with("ATOLL_")
+}
+
 /// Checks the name of an app's variable, and returns that of its secret.
 ///
 /// # Errors
 /// The reason. It does not repeat an invalid name, which may be a misplaced value.
 pub fn secret_of_variable(name: &str) -> Result<SecretName, String> {
-    if name == "PORT" || name.starts_with("ATOLL_") {
+    if is_platform_variable(name) {
         return Err("Atoll sets PORT and the variables that begin with ATOLL_".to_owned());
     }
     let secret = format!("{SECRET_PREFIX}{name}").parse().ok().filter(|_| is_environment_name(name));

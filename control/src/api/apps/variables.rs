@@ -9,7 +9,7 @@ use crate::apps::secret_users::UsedBy;
 use crate::apps::variables::{self, VariableEdit};
 use atoll_api_types::dotenv;
 use atoll_api_types::secrets::{VariablesRequest, VariablesResponse};
-use atoll_model::variable::secret_of_variable;
+use atoll_model::variable::{is_platform_variable, secret_of_variable};
 use atoll_model::{NameError, SecretName, ServiceName};
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -55,9 +55,15 @@ fn of_dotenv(text: &str) -> Result<BTreeMap<String, String>, Problem> {
     let entries = dotenv::parse(text.trim_start_matches('\u{feff}'));
     let entries =
         entries.map_err(|(line, error)| Problem::invalid("dotenv", format!("line {line}: {error}")))?;
-    let mut values =
-        BTreeMap::from_iter(entries.into_iter().map(|entry| (entry.name.to_string(), entry.value)));
-    values.retain(|name, value| !value.is_empty() && secret_of_variable(name).is_ok());
+    let mut values = BTreeMap::new();
+    for dotenv::Entry { line, name, value, .. } in entries {
+        if !value.is_empty() && !is_platform_variable(name.as_str()) {
+            secret_of_variable(name.as_str())
+                .map_err(|why| Problem::invalid("dotenv", format!("line {line}: {why}")))?;
+        }
+        values.insert(name.to_string(), value);
+    }
+    values.retain(|name, value| !value.is_empty() && !is_platform_variable(name));
     if values.is_empty() {
         return Err(Problem::invalid("dotenv", "it sets no variable: write one NAME=value in each line"));
     }
@@ -89,4 +95,17 @@ fn checked(
     };
     edit.services = services.map(|names| names.iter().map(service).collect()).transpose()?;
     Ok(edit)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_dotenv_file_loses_only_empty_values_and_the_platform_variables() {
+        assert_eq!(Vec::from_iter(of_dotenv("PORT=1\nA=\nB=2").unwrap().into_keys()), ["B"]);
+        let refusal = format!("{:?}", of_dotenv(&format!("B=2\n{}=1", "A".repeat(61))).unwrap_err());
+        assert!(refusal.contains("line 2"), "{refusal}");
+    }
 }
