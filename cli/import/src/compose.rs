@@ -48,7 +48,7 @@ struct Draft {
     hosts: Vec<LocatedText>,
     /// Its `image`, also if that only names the result of `build`.
     image: Option<String>,
-    /// What its Dockerfile says.
+    /// The target stage of its Dockerfile.
     dockerfile: Option<Stage>,
     entrypoint: Option<Vec<String>>,
     command: Option<Vec<String>>,

@@ -2,7 +2,7 @@
 
 mod repository;
 
-pub(super) use repository::{LocalRepository, confine_to, is_readable};
+pub(super) use repository::{LocalRepository, confine_to, is_confined, is_readable};
 
 use crate::args::Global;
 use crate::failure::{self, Failure, Outcome};

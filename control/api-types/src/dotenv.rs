@@ -24,7 +24,7 @@ pub struct Entry {
     pub looks_like_variable: bool,
 }
 
-/// What is wrong with a line.
+/// A syntax error in a dotenv file.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DotenvError {
     #[error("expected NAME=value, with a name of at most 64 letters, digits, `_` and `.`")]

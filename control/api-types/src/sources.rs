@@ -14,7 +14,7 @@ pub enum SourceDatabase {
     Redis,
 }
 
-/// What is deployed. It has either `url` or `image`.
+/// The source of an app. It has either `url` or `image`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SourceSpec {
@@ -85,7 +85,7 @@ pub struct SourceSync {
 }
 
 impl SourceSync {
-    /// The line that says why it has failed.
+    /// The error message of a failed sync.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         let line = self.output.iter().rev().find_map(|line| line.strip_prefix("error: "));

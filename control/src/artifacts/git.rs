@@ -40,7 +40,7 @@ const WITHOUT_APP: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Debug, Clone)]
 pub(crate) struct Repositories {
     folder: PathBuf,
-    /// This program.
+    /// The path of the `atoll` executable.
     program: PathBuf,
     /// The API's address, as `ATOLL_API`, and its CA, if it speaks TLS.
     api: String,

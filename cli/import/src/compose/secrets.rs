@@ -77,8 +77,8 @@ fn commands(draft: &mut Draft) -> impl Iterator<Item = &mut Vec<String>> {
 }
 
 /// Hides the values that are known to be secret from another place.
-fn hide_copies(text: &mut String, known: &[Spelling], table: &mut SecretTable) {
-    for Spelling { value, name } in known {
+fn hide_copies(text: &mut String, known: &[EncodedSecret], table: &mut SecretTable) {
+    for EncodedSecret { value, name } in known {
         let is_word = |char: char| char.is_ascii_alphanumeric();
         let (mut hidden, mut done) = (String::new(), 0);
         for (at, _) in text.match_indices(value.as_str()) {
@@ -95,7 +95,7 @@ fn hide_copies(text: &mut String, known: &[Spelling], table: &mut SecretTable) {
 }
 
 /// A build's arguments are part of the manifest, and can't refer to a secret.
-fn refuse_build_arguments(draft: &mut Draft, known: &[Spelling], notes: &mut Notes) {
+fn refuse_build_arguments(draft: &mut Draft, known: &[EncodedSecret], notes: &mut Notes) {
     let path = draft.key_of("build.args");
     let Some(Container::Build(build)) = &mut draft.service.container else { return };
     build.args.retain(|name, text| {
@@ -107,15 +107,15 @@ fn refuse_build_arguments(draft: &mut Draft, known: &[Spelling], notes: &mut Not
     });
 }
 
-/// A text that gives a secret away.
-struct Spelling {
+/// A secret's value in one encoding, such as base64.
+struct EncodedSecret {
     value: String,
     /// The name of the secret that is made of it, unless one has this value already.
     name: String,
 }
 
 /// A value as other places spell it: line by line, in a URL, in JSON, or in a shell's quotes.
-fn spellings(value: &str) -> BTreeSet<String> {
+fn encodings(value: &str) -> BTreeSet<String> {
     let plain = value.trim_end_matches(['\r', '\n']);
     let escaped = |is_special: fn(char) -> bool, escape: fn(char) -> String| -> String {
         plain.chars().map(|char| if is_special(char) { escape(char) } else { char.to_string() }).collect()
@@ -123,7 +123,7 @@ fn spellings(value: &str) -> BTreeSet<String> {
     let is_reserved = |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~".contains(char);
     let is_reserved_in_scripts =
         |char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"-._~!*'()".contains(char);
-    let mut spellings = BTreeSet::from([
+    let mut encodings = BTreeSet::from([
         value.to_owned(),
         plain.to_owned(),
         escaped(is_reserved, |char| format!("%{:02X}", u32::from(char))).replace("%20", "+"),
@@ -135,12 +135,12 @@ fn spellings(value: &str) -> BTreeSet<String> {
         plain.replace('\'', r"'\''"),
         plain.replace('\'', "''"),
     ]);
-    spellings.extend(plain.lines().take(SEARCHED_LINES_MAX).map(|line| line.trim().to_owned()));
-    spellings
+    encodings.extend(plain.lines().take(SEARCHED_LINES_MAX).map(|line| line.trim().to_owned()));
+    encodings
 }
 
 /// The secrets whose copies are hidden, longest first. A password such as `postgres` is also the name of other things.
-fn distinctive_values(table: &mut SecretTable, notes: &mut Notes) -> Vec<Spelling> {
+fn distinctive_values(table: &mut SecretTable, notes: &mut Notes) -> Vec<EncodedSecret> {
     let is_distinctive = |value: &String| {
         let has = |class: fn(&u8) -> bool| value.as_bytes().iter().any(class);
         value.len() >= 8
@@ -152,8 +152,8 @@ fn distinctive_values(table: &mut SecretTable, notes: &mut Notes) -> Vec<Spellin
     });
     let mut values = Vec::new();
     for (value, name) in secrets.by_ref().take(SEARCHED_MAX) {
-        let spellings = spellings(value).into_iter().filter(is_distinctive);
-        values.extend(spellings.map(|value| Spelling { value, name: format!("{name}-copy") }));
+        let encodings = encodings(value).into_iter().filter(is_distinctive);
+        values.extend(encodings.map(|value| EncodedSecret { value, name: format!("{name}-copy") }));
     }
     if secrets.next().is_some() {
         let what = format!(

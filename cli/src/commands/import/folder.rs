@@ -1,6 +1,6 @@
 //! Gives an import the files beside its source, and this process's environment.
 
-use crate::commands::scaffold::is_readable;
+use crate::commands::scaffold::{is_confined, is_readable};
 use atoll_import::{PathKind, SOURCE_BYTES_MAX, SourceFolder};
 use atoll_os::text;
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ impl SourceFolder for LocalFolder<'_> {
 
     fn variable(&self, name: &str) -> Option<String> {
         // At control, the environment has the token.
-        std::env::var(name).ok().filter(|_| is_readable(Path::new("/")))
+        std::env::var(name).ok().filter(|_| !is_confined())
     }
 }
 

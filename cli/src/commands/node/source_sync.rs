@@ -17,7 +17,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The label that tells the services of a generated manifest from those that a person has described.
+/// Marks the services of a generated manifest, so that it never replaces a hand-written one.
 const ORIGIN_LABEL: (&str, &str) = ("manifest", "generated");
 
 /// What runs now. A manifest that is generated again must keep all of it that has data or keeps visitors out.

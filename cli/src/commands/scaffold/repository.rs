@@ -16,6 +16,10 @@ pub(in crate::commands) fn confine_to(folder: &Path) {
     CONFINEMENT.get_or_init(|| folder.to_owned());
 }
 
+pub(in crate::commands) fn is_confined() -> bool {
+    CONFINEMENT.get().is_some()
+}
+
 pub(in crate::commands) fn is_readable(path: &Path) -> bool {
     CONFINEMENT.get().is_none_or(|folder| path.canonicalize().is_ok_and(|path| path.starts_with(folder)))
 }

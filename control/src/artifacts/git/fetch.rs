@@ -100,7 +100,8 @@ impl<'a> Remote<'a> {
         (url, branch): (RepositoryUrl, Option<&str>),
         allowed: &[String],
     ) -> Result<Self, FetchError> {
-        if installed_version().is_none_or(|version| version < GIT_MIN) {
+        let installed = tokio::task::spawn_blocking(installed_version).await.ok().flatten();
+        if installed.is_none_or(|version| version < GIT_MIN) {
             return Err(FetchError::OldGit);
         }
         let names = [url.host.clone(), format!("{}:{}", url.host, url.port)];
