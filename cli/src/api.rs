@@ -340,7 +340,7 @@ impl Api {
     }
 
     async fn send(&self, mut request: Request<Bytes>) -> Outcome<http::Response<Body>> {
-        self.authorize(request.headers_mut()).await?;
+        Box::pin(self.authorize(request.headers_mut())).await?;
         let Some(session) = &self.session else { return self.transmit(request).await };
         let response = self.transmit(request.clone()).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
@@ -348,15 +348,17 @@ impl Api {
         }
         // The token has ended early, as after a change of the person's role. Nothing was done with it.
         let sent = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = self.token_of(session, sent.and_then(|value| value.strip_prefix("Bearer "))).await?;
+        let token =
+            Box::pin(self.token_of(session, sent.and_then(|value| value.strip_prefix("Bearer ")))).await?;
         request.headers_mut().insert(header::AUTHORIZATION, bearer(&token)?);
         self.transmit(request).await
     }
 
     /// Sends a request as it is.
     async fn transmit(&self, request: Request<Bytes>) -> Outcome<http::Response<Body>> {
-        let response =
-            self.endpoints.send(request, ANSWER_WAIT).await.map_err(|error| self.no_response(&error))?;
+        // On the heap, since it has the state of a TLS handshake, and each caller's future would grow by that.
+        let response = Box::pin(self.endpoints.send(request, ANSWER_WAIT)).await;
+        let response = response.map_err(|error| self.no_response(&error))?;
         discovery::learn(&self.name, response.headers());
         Ok(response)
     }
