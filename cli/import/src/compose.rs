@@ -9,6 +9,7 @@ mod clients;
 mod commands;
 mod dotenv;
 mod health;
+mod host_references;
 mod image_volumes;
 mod images;
 mod keys;
@@ -154,6 +155,10 @@ fn read_project(
     shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {
         image_volumes::settle(draft, notes);
+        if !draft.service.settings.read_only && ports::of_store(draft).is_none() {
+            let what = "files outside its volumes are lost at each start, also after a crash or a reboot";
+            notes.lost(draft.service.line, &draft.key, what);
+        }
         commands::finish(draft, &project.variables.secrets, notes);
     }
     let start_first = order::start_first(&drafts, notes);

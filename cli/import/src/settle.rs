@@ -42,7 +42,9 @@ pub(crate) fn settle(app: &mut App, name: &AppName, options: &Options<'_>, notes
         let reads_port = app_reads_port || others_set(&service.env);
         let own_port = service.env.iter().rfind(|variable| variable.name == "PORT").cloned();
         let own_port = own_port.or_else(|| app_port.clone());
-        service.env.retain(|variable| variable.name != "PORT");
+        // Without a main port, the platform sets none, and the program may still listen there.
+        let keeps_port = app.uses_service_names && !service.listens && service.container.is_some();
+        service.env.retain(|variable| variable.name != "PORT" || keeps_port);
         match (service.listens, &service.container) {
             (true, Some(_)) => keep_port(service, own_port, notes),
             (true, None) => settle_port(service, reads_port, notes),

@@ -8,6 +8,7 @@ use super::section::Section;
 use atoll_model::names::SecretName;
 use atoll_model::secret::SecretUse;
 use atoll_model::template::VariableTemplate;
+use atoll_model::variable::is_platform_variable;
 use atoll_model::variable::{ENVIRONMENT_NAME_RULE, is_environment_name};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -90,8 +91,8 @@ pub(super) fn positions(parent: &Section<'_, '_>, problems: &Problems<'_>) -> BT
     names.map(|name| (format!("{env}.{}", name.get_ref()), problems.position(name.span().start))).collect()
 }
 
-/// Parses `[env]` of the app or of a service.
-pub(super) fn read(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> Environment {
+/// Parses `[env]` of the app or of a service. `has_port`: the platform may set `PORT` there.
+pub(super) fn read(section: &Section<'_, '_>, has_port: bool, problems: &mut Problems<'_>) -> Environment {
     let mut env = Environment::default();
     if section.len() > VARIABLES_MAX {
         problems.add(section.span(), section.path(), format!("at most {VARIABLES_MAX} variables"));
@@ -101,7 +102,7 @@ pub(super) fn read(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> En
         let path = section.path_of(key);
         if !is_environment_name(key) {
             problems.add(at, &path, ENVIRONMENT_NAME_RULE);
-        } else if key == "PORT" || key.starts_with("ATOLL_") {
+        } else if is_platform_variable(key) && (has_port || key != "PORT") {
             problems.add(at, &path, format!("`{key}` is set by the platform for each instance"));
         } else if section.get(key).is_some_and(|value| value.get_ref().as_table().is_some()) {
             let used = section.table(key, problems).and_then(|table| read_secret(&table, problems));

@@ -157,7 +157,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
     let defaults = service::Defaults {
         version,
         working_dir: working_dir(base_dir, problems),
-        env: root.table("env", problems).map(|env| env::read(&env, problems)).unwrap_or_default(),
+        env: root.table("env", problems).map(|env| env::read(&env, true, problems)).unwrap_or_default(),
         regions: BTreeMap::new(),
         names_regions: root
             .get("regions")

@@ -91,7 +91,7 @@ pub(super) fn read(
     let fixed_port = if image::is_container(table) { None } else { image::read_port(table, problems) };
     let mut env = defaults.env.clone();
     if let Some(section) = table.table("env", problems) {
-        env.extend(env::read(&section, problems));
+        env.extend(env::read(&section, port, problems));
     }
     let calls = mesh::read_calls(table, &env, siblings, &defaults.without_port, problems);
     let proxy_env = match table.get("proxy_env") {
@@ -453,7 +453,7 @@ fn wrong_variable(text: &str, variables: &Variables<'_>) -> Option<String> {
         Ok(names) => names,
         Err(error) => return Some(error.to_string()),
     };
-    if !variables.port && names.contains(&"PORT") {
+    if !variables.port && names.contains(&"PORT") && !variables.env.has("PORT") {
         return Some("`$PORT` is not set: this listens nowhere".to_owned());
     }
     if let Some(name) = names.iter().find(|name| variables.env.is_secret_value(name)) {

@@ -231,6 +231,48 @@ fn an_error_in_another_file_names_that() {
 }
 
 #[test]
+fn a_service_without_a_main_port_keeps_its_port_variable() {
+    let text = "services:
+  proxy: { image: a, ports: ['80:80'] }
+  api: { image: b, environment: { PORT: 3000 }, healthcheck: { test: 'curl localhost:$$PORT' } }
+";
+    let (manifest, _) = deployed(text, &[]);
+    assert_eq!(
+        (&*service(&manifest, "api").env["PORT"], port(&manifest, "api")),
+        ("3000", (None, Protocol::None))
+    );
+}
+
+#[test]
+fn an_alias_is_replaced_only_where_it_is_called_and_each_place_is_named() {
+    let text = "services:
+  web:
+    image: a
+    hostname: shop.example.com
+    container_name: shop
+    environment: &env
+      URL: https://shop.example.com/oauth
+      SERVER_NAME: shop.example.com
+      MAIL: admin@shop.example.com
+      BUCKET: s3://shop/backups
+      DATABASE: shop
+  worker: { image: a, environment: { <<: *env, API: 'http://shop:8000', QUEUE: 'amqp://shop.example.com' } }
+";
+    let (manifest, import) = deployed(text, &[]);
+    let (web, worker) = (&service(&manifest, "web").env, &service(&manifest, "worker").env);
+    assert!(
+        web.iter()
+            .all(|(name, value)| text.contains(&format!("{name}: {value}\n")) && worker[name] == *value)
+    );
+    assert_eq!((&*worker["API"], &*worker["QUEUE"]), ("http://web:8000", "amqp://web"));
+    let keys = |words: &str| {
+        Vec::from_iter(import.notes.iter().filter(|note| note.what.contains(words)).map(|note| note.keys()))
+    };
+    assert_eq!(keys("becomes `web`").len(), 2);
+    assert_eq!(keys("stays, and does not lead"), ["URL, SERVER_NAME", "DATABASE"]);
+}
+
+#[test]
 fn services_listen_on_the_ports_that_others_use() {
     let text = "services:
   web: { image: a, ports: ['80:5678', '9229:9229'], depends_on: [api, worker], volumes: ['./a.conf:/a.conf:ro'] }

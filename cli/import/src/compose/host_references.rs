@@ -1,0 +1,185 @@
+//! Finds a service's name where a variable or a command uses it as a host, and replaces an alias there.
+//!
+//! The same word may be a database, a bucket or a public domain, so each replacement and each doubt gets a note.
+
+use super::Draft;
+use crate::app::{Probe, Setting, Variable};
+use crate::notes::Notes;
+use std::ops::Range;
+
+/// The texts before a host that is no part of a URL.
+const BEFORE_HOST: [&str; 8] =
+    ["host=", "server=", "source=", "-h ", "--host ", "/dev/tcp/", "nc -z ", "tcp("];
+/// Parts of the names of variables whose whole value is a host.
+const HOST_VARIABLES: [&str; 10] =
+    ["HOSTNAME", "HOST", "ADDR", "SERVER", "URL", "URI", "ENDPOINT", "BROKER", "NODE", "UPSTREAM"];
+/// The schemes of URLs that begin with a bucket or a file.
+const HOSTLESS_SCHEMES: [&str; 14] = [
+    "s3", "s3a", "gs", "gcs", "b2", "r2", "oss", "az", "azure", "swift", "sqlite", "sqlite3", "file", "unix",
+];
+const WEB_SCHEMES: [&str; 4] = ["http", "https", "ws", "wss"];
+
+/// A host's name in a text.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Address {
+    name: Range<usize>,
+    pub port: Option<u16>,
+    pub is_http: bool,
+    /// Whether it has a port or a scheme that is not for browsers.
+    is_internal: bool,
+}
+
+/// One of a service's names, as a service uses it.
+#[derive(Clone, Copy)]
+pub(super) struct HostName<'a> {
+    pub text: &'a str,
+    /// The name that resolves here.
+    pub replacement: &'a str,
+    /// Whether the service names itself.
+    pub is_own: bool,
+}
+
+impl HostName<'_> {
+    /// Whether an address stands for the service. An alias with dots is often its public domain, for links and mail.
+    pub(super) fn is_call(self, address: &Address) -> bool {
+        !self.text.contains('.') || (address.is_internal && !self.is_own)
+    }
+
+    /// Replaces the name in the variables, commands and checks of a service. Returns the addresses that had it.
+    pub(super) fn replace_in(self, draft: &mut Draft, notes: &mut Notes) -> Vec<Address> {
+        let (env, mut all) = (draft.service.env.clone(), Vec::new());
+        for variable in &mut draft.service.env {
+            let Setting::Text(text) = &mut variable.value else { continue };
+            let upper = variable.name.to_uppercase();
+            let kind = HOST_VARIABLES.into_iter().find(|kind| upper.contains(kind));
+            // `DB_HOST` goes with `DB_PORT`.
+            let port = kind.map(|kind| port_in(&env, &upper.replace(kind, "PORT")));
+            all.extend(self.replace(text, port, (variable.line, &variable.name), notes));
+        }
+        let (line, key) = (draft.service.line, draft.key_of("command"));
+        let checks = draft.service.checks.iter_mut();
+        let checks = checks
+            .filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
+        for words in draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks) {
+            let mut is_host = false;
+            for word in words {
+                all.extend(self.replace(word, is_host.then_some(None), (line, &key), notes));
+                is_host = ["-h", "--host"].contains(&word.as_str());
+            }
+        }
+        all
+    }
+
+    /// `as_host` is set if the whole text would be a host, and has the port that goes with it.
+    fn replace(
+        self,
+        text: &mut String,
+        as_host: Option<Option<u16>>,
+        (line, key): (usize, &str),
+        notes: &mut Notes,
+    ) -> Vec<Address> {
+        let (Self { text: host, replacement, .. }, is_whole) = (self, text == self.text);
+        let mut found = match as_host.filter(|_| is_whole) {
+            Some(port) => {
+                vec![Address { name: 0..host.len(), port, is_http: false, is_internal: is_internal(port) }]
+            }
+            None => find(text, host),
+        };
+        let is_doubtful =
+            (is_whole && found.is_empty()) || !found.iter().all(|address| self.is_call(address));
+        found.retain(|address| self.is_call(address));
+        found.iter().rev().for_each(|address| text.replace_range(address.name.clone(), replacement));
+        if host != replacement && !found.is_empty() {
+            notes.lost(
+                line,
+                key,
+                format!("the host `{host}` becomes `{replacement}`, the name of that service"),
+            );
+        }
+        if host != replacement && is_doubtful && !self.is_own {
+            let what = format!(
+                "`{host}` stays, and does not lead to the service: write `{replacement}` if you mean that"
+            );
+            notes.lost(line, key, what);
+        }
+        found
+    }
+}
+
+fn port_in(env: &[Variable], name: &str) -> Option<u16> {
+    match &env.iter().find(|variable| variable.name.to_uppercase() == name)?.value {
+        Setting::Text(port) => port.parse().ok().filter(|port| *port > 0),
+        _ => None,
+    }
+}
+
+fn is_internal(port: Option<u16>) -> bool {
+    port.is_some_and(|port| port != 80 && port != 443)
+}
+
+/// Finds a name where it is a host: in a URL, before a port, or after an option for one.
+pub(super) fn find(text: &str, host: &str) -> Vec<Address> {
+    text.match_indices(host).filter_map(|(at, _)| address_at(text, at..at + host.len())).collect()
+}
+
+fn address_at(text: &str, name: Range<usize>) -> Option<Address> {
+    let is_name = |char: char| char.is_alphanumeric() || "-_.".contains(char);
+    let is_inside = |char: &char| !char.is_whitespace() && !",;\"'".contains(*char);
+    let (before, after) = (text.get(..name.start)?, text.get(name.end..)?);
+    let mut rest = after.chars().take(256).take_while(|char| is_inside(char) && *char != '/');
+    if before.ends_with(is_name)
+        || after.starts_with(is_name)
+        || after.starts_with("://")
+        || rest.any(|char| char == '@')
+    {
+        return None;
+    }
+    let digits =
+        after.strip_prefix(':').and_then(|rest| rest.split(|char: char| !char.is_ascii_digit()).next());
+    let port = digits.and_then(|digits| digits.parse::<u16>().ok()).filter(|port| *port > 0);
+    let mut word = Vec::from_iter(before.chars().rev().take(1_024).take_while(|char| !char.is_whitespace()));
+    word.reverse();
+    let word = String::from_iter(word).to_lowercase();
+    let url = word.rsplit_once("://").filter(|(_, user)| user.is_empty() || user.ends_with('@'));
+    let scheme = url.and_then(|(start, _)| start.rsplit(|char: char| !char.is_ascii_alphanumeric()).next());
+    let follows = |end: &str| {
+        let tail = before.len().checked_sub(end.len()).and_then(|from| before.get(from..));
+        tail.is_some_and(|tail| tail.eq_ignore_ascii_case(end))
+    };
+    // A mail address has no password, and `git@host:path` has a path.
+    let has_user =
+        word.ends_with('@') && ((word.contains(':') && !word.contains("mailto:")) || after.starts_with(':'));
+    let is_host = match scheme {
+        Some(scheme) => port.is_some() || !HOSTLESS_SCHEMES.contains(&scheme),
+        // `library/postgres:17` is an image.
+        None => {
+            (port.is_some() && !before.ends_with('/')) || has_user || BEFORE_HOST.into_iter().any(follows)
+        }
+    };
+    let is_http = ["http://", "ws://"].into_iter().any(follows);
+    let is_internal = is_internal(port) || scheme.is_some_and(|scheme| !WEB_SCHEMES.contains(&scheme));
+    let port = port.or_else(|| (is_http && !after.starts_with(':')).then_some(80));
+    is_host.then_some(Address { name, port, is_http, is_internal })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_found_only_where_it_is_a_host() {
+        let ports =
+            |text| find(text, "db").iter().map(|address| address.port.unwrap_or(0)).collect::<Vec<_>>();
+        for (text, found) in [
+            ("db://db:1@db:5432/db", &[5432][..]),
+            ("db:1,db:2", &[1, 2]),
+            ("proxy_pass http://db;", &[80]),
+            ("Host=db;Database=db", &[0]),
+            ("postgres://app@db/app app:secret@db/app git@db:repo", &[0, 0, 0]),
+            ("db mydb:1 db.example.com:1 library/db:17 http://db-2", &[]),
+            ("s3://db/backups sqlite://db admin@db mailto:admin@db", &[]),
+        ] {
+            assert_eq!(ports(text), found, "{text}");
+        }
+    }
+}
