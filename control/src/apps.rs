@@ -170,7 +170,12 @@ pub(crate) fn promote(
     // The app's new routes and host names apply from now on: what they lead to serves.
     change.put(&deploy)?;
     let published = records::publish(change, context, &deploy.org, &deploy.app)?;
-    let purged = purge_replaced(change, &deploy, removes_guards, context.now_ms)?;
+    let restricts_caching = host_names::converts_to_manifest_2(change, &deploy)
+        || deploy
+            .hosts_before
+            .as_ref()
+            .is_some_and(|before| heuristic_rules(before) != heuristic_rules(&hosts));
+    let purged = purge_replaced(change, &deploy, removes_guards || restricts_caching, context.now_ms)?;
     (deploy.version, deploy.region_versions) = (published.global.max(purged), published.regions);
     tracing::info!(app = %deploy.app, deploy = %deploy.id, version = deploy.version, "instances are as wanted");
     change.put(&deploy)
@@ -203,13 +208,18 @@ fn promote_service(
     change.put(&stored)
 }
 
+/// The cache rules that say whether edges guess lifetimes.
+fn heuristic_rules(hosts: &[atoll_model::HostSpec]) -> Vec<&atoll_model::CacheRule> {
+    hosts.iter().flat_map(|host| &host.cache).filter(|rule| rule.heuristic.is_some()).collect()
+}
+
 /// Purges what a rollback has taken back, and what a release has taken over from: its clients have had the new responses,
-/// and must not return to the old ones. Responses that were stored behind a guard go with it. Other deploys leave the
-/// cache alone. Returns the version that edges must have.
+/// and must not return to the old ones. With `has_new_rules`, all responses go: they may be one user's, stored behind
+/// a guard or by heuristics. Other deploys leave the cache alone. Returns the version that edges must have.
 fn purge_replaced(
     change: &mut Change<'_>,
     deploy: &Deploy,
-    removes_guards: bool,
+    has_new_rules: bool,
     now_ms: u64,
 ) -> Result<u64, StoreError> {
     let reverted = deploy.rollback.iter().flat_map(|rollback| &rollback.reverted);
@@ -225,7 +235,7 @@ fn purge_replaced(
         }
     }
     // Routes and cache rules decide what is stored under a URL, whichever revision made it.
-    let all = removes_guards || (deploy.rollback.is_some() && deploy.hosts_before.is_some());
+    let all = has_new_rules || (deploy.rollback.is_some() && deploy.hosts_before.is_some());
     purges::of_revisions(change, (&deploy.org, &deploy.app), revisions, all, now_ms)
 }
 

@@ -28,7 +28,8 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
         changes.extend(new.builds.keys().map(|name| format!("{name}: its build gets a committed .env")));
         let is_proxied = |spec: &ServiceSpec| spec.public && spec.site.is_none();
         changes.extend(new.services.values().any(is_proxied).then(|| {
-            "edges no longer store responses without `Cache-Control` or `Expires`, unless a rule has `heuristic = true`"
+            "the deploy purges the app's cache. Edges then store no responses without `Cache-Control` or `Expires`, nor with \
+             a bare `max-age` for a request with a cookie, unless a rule has `heuristic = true`"
                 .to_owned()
         }));
         let sites = new.sites.keys().filter(|name| !new.builds.contains_key(*name));

@@ -198,6 +198,14 @@ pub(crate) fn warnings(
     [protections::left_behind(change, zone, org, app), changes::warnings(plan)].concat()
 }
 
+/// Whether a deploy is the first with `manifest = 2` of an app that ran before.
+pub(super) fn converts_to_manifest_2(change: &Change<'_>, deploy: &Deploy) -> bool {
+    let previous = previous_specs(change, &deploy.org, &deploy.app, deploy);
+    !previous.is_empty()
+        && !is_manifest_2(&previous)
+        && is_manifest_2(&specs_after(change, &deploy.org, &deploy.app, Some(deploy)))
+}
+
 pub(super) fn is_manifest_2(specs: &Specs) -> bool {
     specs.values().any(|spec| spec.network_identity)
 }

@@ -209,6 +209,26 @@ async fn a_custom_domain_follows_in_several_steps_and_returns_but_passes_no_guar
     }
 }
 
+#[tokio::test]
+async fn responses_that_heuristics_have_stored_go_with_those() {
+    let platform = Platform::start().await;
+    platform.reconcile(healthy);
+    let purges = || platform.store.desired_revision(Kind::PURGES, "", "default/shop");
+    let mut ruled = app(&["web"], true);
+    ruled["hosts"] = json!([{ "cache": [{ "path": "/**", "heuristic": true }] }]);
+    for (app, is_purged) in [
+        (app(&["web"], false), false),
+        (app(&["web"], true), true),
+        (app(&["web", "admin"], true), false),
+        (ruled, true),
+        (app(&["web"], true), true),
+    ] {
+        let before = purges();
+        deploy(&platform, "", app).await;
+        assert_eq!(purges() != before, is_purged);
+    }
+}
+
 fn with_rule(mut app: Value, domains: &[&str]) -> Value {
     app["hosts"] =
         json!([{ "domains": domains, "protection": { "auth": [{ "forward": { "to": "web" } }] } }]);
