@@ -8,6 +8,8 @@ pub(crate) mod eviction;
 pub(crate) mod image;
 pub(crate) mod monitor;
 pub(crate) mod preallocation;
+pub(crate) mod retention;
+pub(crate) mod writable;
 
 use crate::capacity::disk_reserve_bytes;
 use std::io;

@@ -65,6 +65,8 @@ pub(crate) struct Assignment {
     pub volumes: Option<ObjectId>,
     /// Whether they have data already, so that the host must find them instead of creating them.
     pub volumes_exist: bool,
+    /// Whether its new volumes may wait for the files of a previous instance.
+    pub adopts_files: bool,
     /// Whether the platform's instances get networks of their own, unless their host says otherwise.
     pub isolate_by_default: bool,
     /// Whether it has its service's address.
@@ -218,6 +220,7 @@ impl Fleet {
                     build,
                     is_isolated,
                     has_service_address: assignment.has_service_address,
+                    adopts_files: assignment.adopts_files,
                     volumes,
                     has_new_volumes,
                     takes_over: volumes_exist,

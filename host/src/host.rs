@@ -7,6 +7,7 @@ mod disk_pressure;
 mod node_plane;
 mod placements;
 mod probe;
+mod retained_data;
 mod shares;
 mod streams;
 mod sweep;
@@ -19,6 +20,7 @@ use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
 use crate::disk::monitor::DiskMonitor;
+use crate::disk::retention::Retention;
 use crate::fleet::{self, Fleet, RemovalState};
 use crate::instance::{
     HostContext, InstanceSnapshot, Location, Mesh, Report, Reporter, Reporting, Runtime, Storage,
@@ -208,6 +210,7 @@ impl Host {
                 sandboxes: Arc::clone(&sandboxes),
             },
             storage: Storage {
+                retention: Retention::new(&handles.data_dir, &handles.metrics),
                 data_dir: handles.data_dir,
                 bundles: Arc::new(bundles),
                 builds: Arc::new(builds),
@@ -243,6 +246,7 @@ impl Host {
         let workloads = Arc::clone(&context.mesh.workloads);
         let view = HostView {
             disk: Arc::clone(&context.storage.disk),
+            retention: context.storage.retention.clone(),
             board,
             retired_logs,
             socket,
@@ -362,6 +366,7 @@ fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
 #[derive(Debug, Clone)]
 pub struct HostView {
     disk: Arc<DiskMonitor>,
+    retention: Retention,
     board: Arc<Mutex<BTreeMap<InstanceId, InstanceSnapshot>>>,
     retired_logs: RetiredLogs,
     socket: PathBuf,

@@ -1,6 +1,7 @@
 //! Runs one instance: carries out the actions of its [`Supervisor`], and reports events back to it.
 
 mod actions;
+mod adoption;
 mod build;
 mod calls;
 mod container;
@@ -222,6 +223,7 @@ impl Instance {
 
     /// Keeps the instance in its desired state until it is removed. If cancelled, its processes keep running.
     pub(crate) async fn run(mut self) -> InstanceId {
+        self.retain_abandoned_data().await;
         let mut events = VecDeque::from([Event::Tick]);
         loop {
             let event = match events.pop_front() {
@@ -237,6 +239,7 @@ impl Instance {
                     return self.saved.instance;
                 }
             }
+            self.search_data_at_drain();
             self.give_up_files();
             self.give_up_build();
             self.release_volumes().await;

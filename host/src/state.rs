@@ -9,6 +9,7 @@ use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, Protocol, ServiceSpec
 use atoll_process::clock;
 use atoll_process::files::write_atomic;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -128,6 +129,15 @@ pub(crate) struct InstanceRecord {
     /// The engine's folders to which its container writes. The engine may not answer once the disk is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub container_folders: Vec<PathBuf>,
+    /// Where the container sees those of them that are anonymous volumes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub anonymous_volumes: BTreeMap<PathBuf, PathBuf>,
+    /// The time from which its program has written files, ms since 1970, until the data among those has been retained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_since_ms: Option<u64>,
+    /// Whether its new volumes may wait for the files of a previous instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopts_files: bool,
     /// Why the limit of its volumes, and that of its other files, is not as the manifest has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_warning: Option<String>,
@@ -194,6 +204,9 @@ impl InstanceRecord {
             is_isolated: false,
             has_service_address: false,
             container_folders: Vec::new(),
+            anonymous_volumes: BTreeMap::new(),
+            files_since_ms: None,
+            adopts_files: false,
             volume_warning: None,
             disk_warning: None,
             is_job: false,

@@ -178,7 +178,7 @@ impl Streams {
             Some(To::Port(_)) => {
                 StreamEnd::Port(port::connect(instance.network.as_ref(), instance.address).await?)
             }
-            Some(To::Volumes(_)) | None => {
+            Some(To::Volumes(_) | To::RetainedData(_)) | None => {
                 return Err("its host does not know this kind of stream: update it".to_owned());
             }
         };

@@ -356,6 +356,13 @@ impl Supervisor {
         self.handover != Handover::Over
     }
 
+    /// Has requests held from the next [`Event::Prepared`] on.
+    pub(crate) fn begin_handover(&mut self) {
+        if !self.takes_over() {
+            self.handover = Handover::Preparing;
+        }
+    }
+
     fn goal(&self) -> DesiredState {
         if self.halted { DesiredState::Gone } else { self.want }
     }

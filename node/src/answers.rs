@@ -143,6 +143,10 @@ pub(crate) fn of_roles(
                         Ok(sets) => Answer::Volumes(atoll_wire::node::VolumesAnswer { sets }),
                         Err(why) => Answer::Error(why),
                     },
+                    Ask::ListRetainedData(question) => {
+                        let archives = host.list_retained_data(&question.prefix).await;
+                        Answer::RetainedData(atoll_wire::node::RetainedDataAnswer { archives })
+                    }
                     _ => Answer::Error("this is about no backup".to_owned()),
                 }
             }

@@ -152,9 +152,13 @@ impl Question {
                     removed.map_or_else(|cause| Some(cause.to_string()), |done| done.and_then(Result::err));
                 tell(&send, id, serve_answer(why_not), true).await;
             }
-            (ask @ (Ask::BackUpVolumes(_) | Ask::RestoreVolumes(_) | Ask::ListVolumes(_)), ..)
-                if answers.backup.is_some() =>
-            {
+            (
+                ask @ (Ask::BackUpVolumes(_)
+                | Ask::RestoreVolumes(_)
+                | Ask::ListVolumes(_)
+                | Ask::ListRetainedData(_)),
+                ..,
+            ) if answers.backup.is_some() => {
                 let Some(backup) = &answers.backup else { return };
                 tell(&send, id, backup(ask).await, true).await;
             }

@@ -498,6 +498,9 @@ pub(super) const VOLUMES: &str = "\
 Examples:
   atoll volumes
   atoll volumes shop
+  atoll volumes add media              keeps that folder, with the files that it has
+  atoll volumes retained               lists the data that instances have left outside of volumes
+  atoll volumes download o-01k5xj4q0n7m2c9d8e6f3a1b4g
   atoll volumes use o-01k5xj4q0n       takes back what a restored backup has replaced
   atoll volumes move o-01k5xj4q0n      to another host of the region, with a short pause
   atoll volumes move o-01k5xj4q0n --to was1-host

@@ -471,6 +471,20 @@ pub(crate) enum VolumesCommand {
         /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
         app: Option<String>,
     },
+    /// Make a folder of a service a volume, with the files that it has written there, and deploy
+    Add(VolumeAddArgs),
+    /// List the databases and uploads that instances have left outside their volumes
+    Retained {
+        /// The app [default: the one in ./atoll.toml]
+        app: Option<String>,
+    },
+    /// Save retained data as a tar archive
+    Download {
+        /// Its id, as `atoll volumes retained` shows it
+        id: String,
+        /// The new file, or `-` for standard output [default: retained-ID.tar]
+        file: Option<PathBuf>,
+    },
     /// Run an instance with volumes that are replaced, free, or older than their backup
     Use {
         /// Their id, as `atoll volumes` shows it
@@ -486,6 +500,24 @@ pub(crate) enum VolumesCommand {
         #[arg(long)]
         lost: bool,
     },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct VolumeAddArgs {
+    /// The folder: relative among a program's files, or absolute in a container
+    pub path: String,
+    /// The service [default: the only one, or `web`]
+    #[arg(long, value_name = "NAME")]
+    pub service: Option<atoll_model::ServiceName>,
+    /// The volume's name [default: that of the folder]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<atoll_model::VolumeName>,
+    /// The most that it may hold, such as 10GiB
+    #[arg(long, value_name = "SIZE")]
+    pub size: Option<String>,
+    /// Path of the manifest
+    #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
+    pub file: PathBuf,
 }
 
 #[derive(Debug, Clone, Args)]

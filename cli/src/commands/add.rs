@@ -94,7 +94,7 @@ fn note_current_data(manifest: &Manifest, clients: &[ServiceName]) {
     }
 }
 
-fn unchanged(manifest: &Manifest, why: &str) -> Failure {
+pub(super) fn unchanged(manifest: &Manifest, why: &str) -> Failure {
     Failure::usage(format!("{} was not changed: {why}", manifest.file))
 }
 

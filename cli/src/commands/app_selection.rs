@@ -88,7 +88,13 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         Command::Top(args) => List(&mut args.app),
         Command::Graph(args) => List(&mut args.app),
         Command::Cache(CacheCommand::Stats(args)) => List(&mut args.app),
-        Command::Volumes(args) if args.command.is_none() && !args.all_orgs => List(&mut args.app),
+        Command::Volumes(args) => match &mut args.command {
+            None if !args.all_orgs => List(&mut args.app),
+            Some(VolumesCommand::Add(args)) => Manifest(&args.file),
+            Some(VolumesCommand::Retained { app }) => App(app),
+            Some(VolumesCommand::Download { .. }) => Flag,
+            _ => AppArgument::None,
+        },
         Command::Domains(args) => match &mut args.command {
             None => List(&mut args.app),
             Some(DomainsCommand::Add(args)) => App(&mut args.app),

@@ -67,17 +67,26 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     if is_preview {
         preview::note_missing_variables(&api, real_app.as_str(), manifest.app.as_str()).await;
     }
-    let discards_data =
-        warnings::note_before_change(&api, manifest.app.as_str(), service.as_ref().map(ServiceName::as_str))
-            .await;
+    let discards_data = warnings::note_before_deploy(
+        &api,
+        manifest.app.as_str(),
+        service.as_ref().map(ServiceName::as_str),
+        &manifest.services,
+    )
+    .await;
     let asks = discards_data && manifest.version > 1 && !args.leave_data && std::io::stdin().is_terminal();
     if asks && !agreed("deploy, and lose that data?")? {
-        return Err(Failure::failed("nothing was deployed")
-            .fix("copy the data out with `atoll exec`, and add a volume for it"));
+        return Err(Failure::failed("nothing was deployed").fix("`atoll volumes add FOLDER` keeps that data"));
     }
     let keeps_data = args.is_unattended && !args.leave_data;
-    let check_data =
-        || warnings::refuse_data_loss(&api, manifest.app.as_str(), "atoll source deploy --leave-data");
+    let check_data = || {
+        warnings::refuse_data_loss(
+            &api,
+            manifest.app.as_str(),
+            &manifest.services,
+            "atoll source deploy --leave-data",
+        )
+    };
     if keeps_data {
         check_data().await?;
     }

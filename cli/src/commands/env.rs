@@ -143,7 +143,7 @@ async fn apply(app: &str, mut edit: Value, rollout: EnvRolloutArgs, global: &Glo
     edit["deploy"] = (!rollout.no_deploy).into();
     if !rollout.no_deploy {
         if !rollout.leave_data {
-            warnings::refuse_data_loss(&api, app, "--leave-data").await?;
+            warnings::refuse_data_loss(&api, app, &Default::default(), "--leave-data").await?;
         }
         warnings::note_before_change(&api, app, None).await;
     }

@@ -78,6 +78,7 @@ pub(super) async fn wait_to_the_end(
         }
         out::json(&response);
     }
+    super::retained_data::note_since(api, app, last.started_ms, outcome.is_ok()).await;
     outcome?;
     check_not_aborted(&accepted, &last, &shown)?;
     let started_ms = last.started_ms;

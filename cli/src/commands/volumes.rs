@@ -1,10 +1,11 @@
 //! `atoll volumes`
 
+mod add;
 pub(super) mod moves;
 pub(super) mod progress;
 
 use super::warnings::missing_advice;
-use super::{api, api_to_change, ids, lists};
+use super::{api, api_to_change, ids, lists, retained_data};
 use crate::api::decode_all;
 use crate::api::{Api, encode};
 use crate::args::{Global, VolumesArgs, VolumesCommand};
@@ -34,6 +35,9 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
         }
         None | Some(VolumesCommand::List { .. }) => list(args.app, args.all_orgs, global).await,
         Some(_) if args.all_orgs => Err(Failure::usage("`--all-orgs` only lists volumes")),
+        Some(VolumesCommand::Add(args)) => add::run(args, global).await,
+        Some(VolumesCommand::Retained { app }) => retained_data::list(app, global).await,
+        Some(VolumesCommand::Download { id, file }) => retained_data::save(&id, file, global).await,
         Some(VolumesCommand::Use { id }) => {
             let api = api_to_change(global)?;
             let path = format!("/v1/volumes/{}/use", encode(&whole_id(&api, &id).await?));

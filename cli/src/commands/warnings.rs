@@ -3,14 +3,19 @@
 use crate::api::{Api, encode};
 use crate::failure::{Failure, Outcome};
 use crate::out;
-use atoll_api_types::apps::AppStatus;
+use atoll_api_types::apps::{AppStatus, InstanceView};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::Cause;
 use atoll_api_types::jobs::JobView;
 use atoll_api_types::states::InstanceState;
+use atoll_model::release::Strategy;
+use atoll_model::{ServiceName, ServiceSpec};
 use atoll_os::clock::unix_ms;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
+
+type Specs = BTreeMap<ServiceName, ServiceSpec>;
 
 /// A part of the warning with which a host names data among an instance's own files.
 const EPHEMERAL_DATA: &str = "` outside a volume";
@@ -25,35 +30,57 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
     }
 }
 
-/// Warns before a change that may replace the instances of an app, or of one service. Returns whether they have data that
-/// would be lost.
-pub(super) async fn note_before_change(api: &Api, app: &str, service: Option<&str>) -> bool {
+/// Warns before a change that may replace the instances of an app, or of one service.
+pub(super) async fn note_before_change(api: &Api, app: &str, service: Option<&str>) {
+    note_before_deploy(api, app, service, &Specs::new()).await;
+}
+
+/// The same before a deploy of these services. Returns whether instances have data that would be lost.
+pub(super) async fn note_before_deploy(api: &Api, app: &str, service: Option<&str>, next: &Specs) -> bool {
     // The change itself reports an app that does not exist, or a control that does not answer.
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.missing_volumes);
     note_lost_hosts(&status);
-    let losses = Vec::from_iter(data_losses(&status, service));
+    let losses = Vec::from_iter(data_losses(&status, service, next));
     note_warnings(&losses);
     !losses.is_empty()
 }
 
 /// Fails if replacing an app's instances would discard data. `command` is the one that accepts that.
-pub(super) async fn refuse_data_loss(api: &Api, app: &str, command: &str) -> Outcome {
+pub(super) async fn refuse_data_loss(api: &Api, app: &str, next: &Specs, command: &str) -> Outcome {
     let Some(status) = api.get_if_known(&format!("/v1/status/{}", encode(app))).await? else { return Ok(()) };
-    let Some(loss) = data_losses(&decode(&status)?, None).pop_first() else { return Ok(()) };
+    let Some(loss) = data_losses(&decode(&status)?, None, next).pop_first() else { return Ok(()) };
     Err(Failure::failed(out::harmless(&format!("nothing was deployed: {loss}"))).fix(format!(
-        "copy it out with `atoll exec`, and give the app a volume for it; `{command}` goes on without it"
+        "make its folder a volume, as `atoll volumes add FOLDER` does; `{command}` goes on without it"
     )))
 }
 
 /// Names the data that the instances of an app, or of one service, have outside of volumes.
-fn data_losses(status: &AppStatus, service: Option<&str>) -> BTreeSet<String> {
+fn data_losses(status: &AppStatus, service: Option<&str>, next: &Specs) -> BTreeSet<String> {
     let instances =
         status.instances.iter().filter(|one| !one.draining && service.is_none_or(|name| name == one.service));
     BTreeSet::from_iter(instances.flat_map(|instance| {
-        let warnings = instance.warnings.iter().filter(|text| text.contains(EPHEMERAL_DATA));
+        let adopted = adopted_paths(status, instance, next);
+        let is_lost = move |text: &&String| !adopted.iter().any(|path| text.contains(&format!("`{path}`")));
+        let warnings = instance.warnings.iter().filter(|text| text.contains(EPHEMERAL_DATA)).filter(is_lost);
         warnings.map(|text| format!("{}/{}: {text}", status.app, instance.service))
     }))
+}
+
+/// The data of an instance that the volumes of its successor get. Those take over from a region's only instance.
+fn adopted_paths<'a>(status: &AppStatus, instance: &'a InstanceView, next: &Specs) -> Vec<&'a String> {
+    let Some((_, spec)) = next.iter().find(|(name, _)| name.as_str() == instance.service) else {
+        return Vec::new();
+    };
+    let is_sibling = |one: &&InstanceView| one.service == instance.service && one.region == instance.region;
+    let has_successor = spec.release.strategy != Strategy::Immediate
+        && spec.regions.iter().any(|(region, scale)| region.as_str() == instance.region && scale.min <= 1)
+        && status.instances.iter().filter(is_sibling).filter(|one| !one.draining).count() == 1;
+    let is_covered = |path: &&String| {
+        let mut folders = spec.volumes.iter().filter_map(|volume| volume.path.as_deref());
+        has_successor && folders.any(|folder| Path::new(path).starts_with(folder))
+    };
+    instance.ephemeral_data.iter().filter(is_covered).collect()
 }
 
 /// Warns of instances that control can't stop, before a change that may start others beside them. A singleton waits for

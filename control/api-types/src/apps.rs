@@ -180,6 +180,10 @@ pub struct InstanceView {
     pub volumes_missing: bool,
     /// What its developer should know, such as a path whose files look persistent and are not.
     pub warnings: Vec<String>,
+    /// The first paths at which it has databases or uploads outside its volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub ephemeral_data: Vec<String>,
     /// Set while the program keeps exiting: more than once, and again within the last minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crashing: Option<CrashView>,

@@ -168,3 +168,30 @@ pub struct BackupsRemoved {
     #[schema(required = false)]
     pub deferred: bool,
 }
+
+/// The data that an app's instances have left outside their volumes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct RetainedDataList {
+    pub archives: Vec<RetainedDataView>,
+    /// The hosts that have had instances of the app, and have not answered.
+    pub unreachable_hosts: Vec<String>,
+}
+
+/// The archive of one run of a program.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct RetainedDataView {
+    pub id: String,
+    pub service: String,
+    pub instance: String,
+    pub host: String,
+    /// When the program ended, ms since 1970.
+    pub ended_ms: u64,
+    /// When its host removes it at the latest, ms since 1970.
+    pub expires_ms: u64,
+    /// The size of the tar archive.
+    pub bytes: u64,
+    /// Its files and folders, as the program has seen them.
+    pub paths: Vec<String>,
+    /// The folders that a new volume has got.
+    pub adopted_paths: Vec<String>,
+}

@@ -15,6 +15,7 @@ pub(super) mod lists;
 mod ports;
 mod preview_data;
 pub(super) mod redeploys;
+pub(super) mod retained_data;
 pub(super) mod secrets;
 pub(super) mod sources;
 pub(super) mod status;

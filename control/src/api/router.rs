@@ -10,8 +10,8 @@ pub(super) mod openapi;
 
 use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
-    self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets,
-    sources, status, streams, undeployed, variables, volume_moves, volumes,
+    self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys,
+    retained_data, secrets, sources, status, streams, undeployed, variables, volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
@@ -65,7 +65,7 @@ table! {
         usage::list,
         purges::show,
         canaries::list, secrets::list, secrets::list_of_app,
-        jobs::list, jobs::show, volumes::list, backups::list,
+        jobs::list, jobs::show, volumes::list, backups::list, retained_data::list,
         cache::stats, cache::explain, explain::request,
         addresses::list, addresses::show, protection::show, quotas::show,
     }
@@ -82,7 +82,7 @@ table! {
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
         volume_moves::create, volume_moves::cancel,
         backups::create, backups::verify, backups::restore, backups::remove, backup_downloads::download,
-        streams::open,
+        retained_data::download, streams::open,
     }
     Admin {
         api_tokens::list, api_tokens::create, api_tokens::remove,

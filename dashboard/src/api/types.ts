@@ -1653,6 +1653,8 @@ export type InstanceView = {
   detail: string;
   /** Whether it is being drained. */
   draining: boolean;
+  /** The first paths at which it has databases or uploads outside its volumes. */
+  ephemeral_data?: string[];
   host: string;
   id: string;
   /** Whether it has a private network, whose only way in and out is its sidecar; null if the host has not said. */
@@ -2596,6 +2598,31 @@ export type RestoreTest = {
   output: string[];
 };
 
+/** The data that an app's instances have left outside their volumes. */
+export type RetainedDataList = {
+  archives: RetainedDataView[];
+  /** The hosts that have had instances of the app, and have not answered. */
+  unreachable_hosts: string[];
+};
+
+/** The archive of one run of a program. */
+export type RetainedDataView = {
+  /** The folders that a new volume has got. */
+  adopted_paths: string[];
+  /** The size of the tar archive. */
+  bytes: number;
+  /** When the program ended, ms since 1970. */
+  ended_ms: number;
+  /** When its host removes it at the latest, ms since 1970. */
+  expires_ms: number;
+  host: string;
+  id: string;
+  instance: string;
+  /** Its files and folders, as the program has seen them. */
+  paths: string[];
+  service: string;
+};
+
 /** When a request is sent to another instance. */
 export type Retry = {
   /** The longest wait, ms. */
@@ -3203,7 +3230,7 @@ export type SiteView = {
 /** A database that is added as by `atoll add`. */
 export type SourceDatabase = "postgres" | "mysql" | "redis";
 
-/** What is deployed. It has either `url` or `image`. */
+/** The source of an app. It has either `url` or `image`. */
 export type SourceSpec = {
   /** With `url`; the repository's default branch if absent. */
   branch?: string | null;

@@ -109,8 +109,7 @@ impl ContainerShim<'_> {
                     .for_each(|cause| tell(cause));
             }
         }
-        // Whoever is left over after a failure here is removed by the host.
-        let _gone = self.engine.remove(name).await;
+        // The host removes the container, once it has retained the data among its files.
         Ok(status)
     }
 

@@ -7,6 +7,7 @@ use super::engine::Engine;
 use crate::folder_usage::complete_usage;
 use http::Method;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -41,11 +42,15 @@ pub(super) async fn exceeded(engine: &Engine, container: &str, facts: &Value, li
 /// The host's folders with a container's own layer, and with its anonymous volumes.
 pub(crate) fn writable_folders(facts: &Value) -> (Option<PathBuf>, Vec<PathBuf>) {
     let layer = facts["GraphDriver"]["Data"]["UpperDir"].as_str().map(PathBuf::from);
-    let anonymous =
-        facts["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
-    let anonymous: Vec<PathBuf> =
-        anonymous.filter_map(|mount| mount["Source"].as_str().map(PathBuf::from)).collect();
-    (layer, anonymous)
+    (layer, anonymous_volumes(facts).into_keys().collect())
+}
+
+/// The host's folder of each anonymous volume, with its path in the container.
+pub(crate) fn anonymous_volumes(facts: &Value) -> BTreeMap<PathBuf, PathBuf> {
+    let mounts = facts["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
+    mounts
+        .filter_map(|mount| Some((mount["Source"].as_str()?.into(), mount["Destination"].as_str()?.into())))
+        .collect()
 }
 
 async fn ask(engine: &Engine, container: &str) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! Finds databases and uploads among the files that an instance loses at its next start.
 
+use super::writable::WritableFolder;
 use atoll_bundle::open_below;
 use std::collections::VecDeque;
 use std::io::Read;
@@ -8,6 +9,8 @@ use std::time::{Duration, SystemTime};
 
 /// Maximum entries of one search, which begins at the top.
 const ENTRIES_MAX: usize = 10_000;
+const FINDINGS_MAX: usize = 16;
+const SQLITE: &str = "the SQLite database";
 /// Folders with dependencies, or with files that a program can make again. So are all with `cache` in their name.
 const SKIPPED: &[&str] = &[
     "node_modules",
@@ -25,25 +28,37 @@ const SKIPPED: &[&str] = &[
 const UPLOAD_FOLDERS: &[&str] = &["/uploads/", "/upload/", "/media/", "/attachments/", "/storage/app/"];
 /// The files by which the data folders of PostgreSQL, MySQL, MongoDB and Redis are known.
 const SERVER_FILES: &[&str] =
-    &["postmaster.pid", "ibdata1", "WiredTiger.wt", "dump.rdb", "appendonly.aof.manifest"];
+    &["PG_VERSION", "ibdata1", "WiredTiger.wt", "dump.rdb", "appendonly.aof.manifest"];
 /// How a SQLite database begins, and its write-ahead log.
 const SQLITE_HEADERS: [&[u8]; 2] = [b"SQLite format 3\0", b"\x37\x7f\x06"];
 
-/// A file that looks like users' data.
+/// A file or a folder that looks like users' data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EphemeralData {
     kind: &'static str,
-    path: String,
+    /// As the program sees it.
+    pub path: String,
 }
 
 impl EphemeralData {
-    /// The first such file below a folder that was written after a time, in ms since 1970. Blocks.
-    pub(crate) fn find(root: &Path, since_ms: u64) -> Option<Self> {
-        let since = SystemTime::UNIX_EPOCH + Duration::from_millis(since_ms);
+    /// The first findings that were written after a time, in ms since 1970. Blocks.
+    pub(crate) fn find(folders: &[WritableFolder], since_ms: u64) -> Vec<Self> {
+        let (since, mut found) = (SystemTime::UNIX_EPOCH + Duration::from_millis(since_ms), Vec::new());
+        folders.iter().for_each(|root| Self::search(root, since, &mut found));
+        found
+    }
+
+    fn search(root: &WritableFolder, since: SystemTime, found: &mut Vec<Self>) {
         let (mut folders, mut budget) = (VecDeque::from([PathBuf::new()]), ENTRIES_MAX);
         while let Some(folder) = folders.pop_front() {
-            for entry in root.join(&folder).read_dir().into_iter().flatten().flatten() {
-                budget = budget.checked_sub(1)?;
+            for entry in root.source.join(&folder).read_dir().into_iter().flatten().flatten() {
+                if found.iter().any(|data| data.contains(root.target.join(&folder))) {
+                    break;
+                }
+                if budget == 0 || found.len() >= FINDINGS_MAX {
+                    return;
+                }
+                budget -= 1;
                 let (Ok(name), Ok(metadata)) = (entry.file_name().into_string(), entry.metadata()) else {
                     continue;
                 };
@@ -52,30 +67,26 @@ impl EphemeralData {
                 }
                 if metadata.is_dir() {
                     folders.push_back(folder.join(name));
-                } else if metadata.is_file()
-                    && metadata.modified().is_ok_and(|time| time > since)
-                    && let Some(data) = Self::of_file(root, folder.join(name).to_str()?)
-                {
-                    return Some(data);
+                } else if metadata.is_file() && metadata.modified().is_ok_and(|time| time > since) {
+                    let data = Self::of_file(root, &folder.join(name));
+                    found.extend(data.filter(|data| !found.contains(data)));
                 }
             }
         }
-        None
     }
 
     /// It is opened without following links, so that a program can't have a file of the host named.
-    fn of_file(root: &Path, path: &str) -> Option<Self> {
-        let mut header = Vec::new();
-        open_below(root, path).ok()?.take(16).read_to_end(&mut header).ok()?;
+    fn of_file(root: &WritableFolder, file: &Path) -> Option<Self> {
+        let (mut header, path) = (Vec::new(), root.target.join(file));
+        open_below(&root.source, file.to_str()?).ok()?.take(16).read_to_end(&mut header).ok()?;
+        let path = path.to_str().filter(|path| !path.contains(char::is_control))?;
         if SQLITE_HEADERS.iter().any(|start| header.starts_with(start)) {
-            return Some(Self {
-                kind: "the SQLite database",
-                path: path.trim_end_matches("-wal").to_owned(),
-            });
+            return Some(Self { kind: SQLITE, path: path.trim_end_matches("-wal").to_owned() });
         }
-        let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
+        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         if SERVER_FILES.contains(&name) {
-            return Some(Self { kind: "a database in", path: format!("{folder}/") });
+            let path = if folder.is_empty() { path.to_owned() } else { format!("{folder}/") };
+            return Some(Self { kind: "a database in", path });
         }
         // The folder, because the names of uploads are their users'.
         let end =
@@ -85,6 +96,16 @@ impl EphemeralData {
 
     pub(crate) fn in_place_of_link(path: &str) -> Self {
         Self { kind: "a folder over the link to its volume, and keeps", path: path.to_owned() }
+    }
+
+    pub(crate) fn contains(&self, path: impl AsRef<Path>) -> bool {
+        path.as_ref().starts_with(&self.path)
+    }
+
+    /// The paths that a copy needs: a SQLite database may have a log or a journal.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
+        let endings: &[&str] = if self.kind == SQLITE { &["", "-wal", "-journal"] } else { &[""] };
+        endings.iter().map(|ending| format!("{}{ending}", self.path))
     }
 
     pub(crate) fn warning(&self) -> String {
@@ -101,6 +122,11 @@ mod tests {
     use super::*;
     use std::fs;
 
+    fn find(root: &Path, target: &str, since_ms: u64) -> Vec<String> {
+        let folders = [WritableFolder { source: root.to_owned(), target: target.into() }];
+        EphemeralData::find(&folders, since_ms).into_iter().map(|data| data.path).collect()
+    }
+
     #[test]
     fn only_new_databases_and_uploads_count() {
         for (path, content, expected) in [
@@ -116,10 +142,14 @@ mod tests {
             let [root, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
             let file = root.path().join(path);
             fs::create_dir_all(file.parent().unwrap()).and_then(|()| fs::write(file, content)).unwrap();
-            assert_eq!(EphemeralData::find(root.path(), 0).map(|data| data.path).as_deref(), expected);
-            assert_eq!(EphemeralData::find(root.path(), atoll_process::clock::unix_ms() + 1_000), None);
+            assert_eq!(find(root.path(), "", 0), Vec::from_iter(expected));
+            assert_eq!(
+                find(root.path(), "/srv", 0),
+                Vec::from_iter(expected.map(|path| format!("/srv/{path}")))
+            );
+            assert!(find(root.path(), "", atoll_process::clock::unix_ms() + 1_000).is_empty());
             std::os::unix::fs::symlink(root.path(), other.path().join("uploads")).unwrap();
-            assert_eq!(EphemeralData::find(other.path(), 0), None, "a link may lead to a volume");
+            assert!(find(other.path(), "", 0).is_empty(), "a link may lead to a volume");
         }
     }
 }

@@ -140,6 +140,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         is_job: false,
         volumes,
         volumes_exist,
+        adopts_files: placement.adopts_files,
         isolate_by_default: placement.isolate_by_default,
         has_service_address: placement.has_service_address,
     })

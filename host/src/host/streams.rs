@@ -16,6 +16,9 @@ impl HostView {
             tokio::spawn(streams.serve(set, link));
             return Ok(());
         }
+        if let Some(To::RetainedData(id)) = &question.to {
+            return self.send_retained_data(id, question.ticket).await;
+        }
         let running = self.running(&question.instance)?;
         self.streams.clone().open(question, running).await
     }

@@ -45,6 +45,8 @@ pub(super) async fn run(context: Arc<HostContext>) {
         {
             warn!(%cause, "the output of removed instances could not be swept");
         }
+        let retention = context.storage.retention.clone();
+        let _swept = tokio::task::spawn_blocking(move || retention.sweep()).await;
         let context = Arc::clone(&context);
         if let Ok(Err(cause)) =
             tokio::task::spawn_blocking(move || sweep_build_caches(&context, is_tight)).await

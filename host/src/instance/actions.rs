@@ -149,7 +149,7 @@ impl Instance {
         (self.context.reporting.reporter)(Report::Withdraw(self.saved.report_kind(), instance.clone()));
         self.context.runtime.ports.release(instance.as_str());
         self.context.reporting.metrics.moved(self.shown_state.take(), None);
-        // Its carrier has done so, unless it was killed.
+        // One that was created and never started is still there.
         self.context.remove_container(&self.saved).await;
         if self.has_image() && !self.saved.spec.volumes.is_empty() {
             self.context.runtime.containers.remove_seed(&container::name(&instance)).await;

@@ -77,6 +77,7 @@ pub(super) struct ContainerFacts {
     ephemeral_paths: Vec<String>,
     lacks_init: bool,
     folders: Vec<PathBuf>,
+    anonymous_volumes: BTreeMap<PathBuf, PathBuf>,
     guest: Option<GuestContainer>,
 }
 
@@ -118,7 +119,7 @@ impl Instance {
         let saved = &mut self.saved;
         (saved.port, saved.ephemeral_paths, saved.lacks_init) =
             (facts.port, facts.ephemeral_paths, facts.lacks_init);
-        saved.container_folders = facts.folders;
+        (saved.container_folders, saved.anonymous_volumes) = (facts.folders, facts.anonymous_volumes);
         self.program.guest = facts.guest;
         saved.image_check = facts.check.filter(|_| !saved.is_job);
         self.checks = super::checks_of(saved);
@@ -279,8 +280,10 @@ impl Plan {
             None => None,
         };
         let check = image.config.check(&self.spec);
+        let (lacks_init, anonymous_volumes) =
+            (created.lacks_init, container::disk::anonymous_volumes(&inspected));
         let facts =
-            ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init, folders, guest };
+            ContainerFacts { port, check, ephemeral_paths, lacks_init, folders, anonymous_volumes, guest };
         Ok(PreparedContainer { plan: self, image, first_id, facts, volumes })
     }
 

@@ -4,7 +4,10 @@ use super::{InstanceSnapshot, Reporter};
 use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::{self, Containers};
+use crate::disk::ephemeral::{EphemeralStorage, FILES};
 use crate::disk::monitor::DiskMonitor;
+use crate::disk::retention::Retention;
+use crate::disk::writable::WritableFolder;
 use crate::logs::{Janitor, LogFile, RetiredLogs};
 use crate::metrics::HostMetrics;
 use crate::moves::VolumeStreams;
@@ -47,6 +50,21 @@ impl HostContext {
 
     pub(crate) fn folder_of(&self, instance: &InstanceId) -> PathBuf {
         instances_dir(&self.storage.data_dir).join(instance.as_str())
+    }
+
+    /// The folders that an instance loses at its next start, outer ones first.
+    pub(super) fn writable_folders(&self, instance: &InstanceRecord) -> Vec<WritableFolder> {
+        if instance.spec.image.is_none() {
+            let source =
+                EphemeralStorage::new(&self.folder_of(&instance.instance), instance).root().join(FILES);
+            return vec![WritableFolder { source, target: PathBuf::new() }];
+        }
+        let mut folders = Vec::from_iter(instance.container_folders.iter().map(|source| WritableFolder {
+            source: source.clone(),
+            target: instance.anonymous_volumes.get(source).cloned().unwrap_or_else(|| "/".into()),
+        }));
+        folders.sort_by(|one, other| one.target.cmp(&other.target));
+        folders
     }
 
     /// Kills a program that fills the disk, and those that share its volumes. With time to stop, they would go on writing.
@@ -111,6 +129,7 @@ pub(crate) struct Storage {
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) volume_streams: VolumeStreams,
     pub(crate) disk: Arc<DiskMonitor>,
+    pub(crate) retention: Retention,
     pub(crate) rollback_guard: RollbackGuard,
     /// Requests the secrets of instances.
     pub(crate) ask_secrets: SecretFetcher,

@@ -1,7 +1,9 @@
-//! Looks again and again for data that a running program keeps outside its volumes.
+//! Looks again and again for data that a program keeps outside its volumes, and retains that when the program ends.
 
 use super::Instance;
 use crate::disk::ephemeral_data::EphemeralData;
+use crate::disk::retention::{Retention, RetentionRequest};
+use crate::disk::writable::measure;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -13,41 +15,77 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_FACTOR: u32 = 2_000;
 /// An engine reports a start after the container has begun to write.
 const CONTAINER_START_MS: u64 = 10_000;
+/// Maximum findings that are reported: the instance's record is small.
+const REPORTED_MAX: usize = 4;
 
-/// The search for one run of a program. It ends with the first result, or when it is dropped.
+/// The search for one run of a program. It ends when it is dropped.
 #[derive(Debug, Default)]
 pub(super) struct DataWatch {
+    /// Ends with the next finding.
     pub search: JoinSet<EphemeralData>,
-    pub found: Option<EphemeralData>,
+    pub found: Vec<EphemeralData>,
+    is_draining: bool,
+}
+
+/// The last search of a run that has ended, and the copy of what it finds.
+pub(super) struct FinalSearch {
+    retention: Retention,
+    request: RetentionRequest,
+    found: Vec<EphemeralData>,
+}
+
+impl FinalSearch {
+    /// Returns the lines for the program's output. Blocks.
+    pub(super) fn run(mut self) -> Vec<String> {
+        let RetentionRequest { folders, started_ms, data_paths, .. } = &mut self.request;
+        data_paths.retain(|path| {
+            measure(folders, path.as_ref()).is_ok_and(|usage| usage.modified_ms >= *started_ms)
+        });
+        self.found.extend(EphemeralData::find(&self.request.folders, self.request.started_ms));
+        self.request.data_paths.extend(self.found.iter().flat_map(EphemeralData::paths));
+        self.retention.retain(&self.request)
+    }
 }
 
 impl Instance {
     /// `start_ms` is the time of the program's start.
     pub(super) fn watch_data(&mut self, start_ms: u64) {
         self.inputs.data = DataWatch::default();
-        let (folders, since_ms) = match () {
+        let since_ms = match () {
             () if self.saved.is_job || self.program.process.is_none() => return,
-            () if self.has_image() => {
-                (self.saved.container_folders.clone(), start_ms.saturating_sub(CONTAINER_START_MS))
-            }
-            () if self.saved.spec.bundle.is_some() => (vec![self.working_dir()], start_ms),
+            () if self.has_image() => start_ms.saturating_sub(CONTAINER_START_MS),
+            () if self.saved.spec.bundle.is_some() => start_ms,
             // A folder of the host's own stays.
             () => return,
         };
-        let mount_points = self.mount_points();
+        self.saved.files_since_ms.get_or_insert(since_ms);
+        self.search_data();
+    }
+
+    /// Looks at once when the instance begins to drain, so that its deploy hears of the latest writes.
+    pub(super) fn search_data_at_drain(&mut self) {
+        if self.supervisor.is_draining() && !std::mem::replace(&mut self.inputs.data.is_draining, true) {
+            self.inputs.data.search = JoinSet::new();
+            self.search_data();
+        }
+    }
+
+    fn search_data(&mut self) {
+        let known = self.inputs.data.found.clone();
+        let Some(since_ms) = self.saved.files_since_ms.filter(|_| known.len() < REPORTED_MAX) else { return };
+        let (folders, mount_points) = (self.context.writable_folders(&self.saved), self.mount_points());
+        let mut pause = if self.inputs.data.is_draining { Duration::ZERO } else { PAUSE_MIN };
         self.inputs.data.search.spawn(async move {
-            let mut pause = PAUSE_MIN;
             loop {
                 sleep(pause).await;
-                if let Some(path) = mount_points.replaced_link() {
-                    return EphemeralData::in_place_of_link(path);
-                }
                 let (folders, start) = (folders.clone(), Instant::now());
-                let search = move || folders.iter().find_map(|folder| EphemeralData::find(folder, since_ms));
-                if let Ok(Some(data)) = spawn_blocking(search).await {
+                let found = spawn_blocking(move || EphemeralData::find(&folders, since_ms)).await;
+                let link = mount_points.replaced_link().map(EphemeralData::in_place_of_link);
+                let mut all = link.into_iter().chain(found.unwrap_or_default());
+                if let Some(data) = all.find(|data| !known.iter().any(|known| known.contains(&data.path))) {
                     return data;
                 }
-                pause = (pause * 2).min(PAUSE_MAX.max(start.elapsed() * PAUSE_FACTOR));
+                pause = (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX.max(start.elapsed() * PAUSE_FACTOR));
             }
         });
     }
@@ -55,7 +93,38 @@ impl Instance {
     /// The log keeps the warning after the data is gone.
     pub(super) async fn report_data(&mut self, data: EphemeralData) {
         self.append_output(format!("atoll: {}\n", data.warning())).await;
-        self.inputs.data.found = Some(data);
+        self.inputs.data.found.push(data);
+        self.search_data();
         self.report().await;
+    }
+
+    /// Ends the watch of a program that has ended; `None` if it has no files to look at.
+    pub(super) fn final_search(&mut self) -> Option<FinalSearch> {
+        let request = RetentionRequest {
+            started_ms: self.saved.files_since_ms.take()?,
+            cluster: self.saved.cluster.clone(),
+            instance: self.saved.instance.clone(),
+            folders: self.context.writable_folders(&self.saved),
+            claimed_paths: self.claimed_paths(),
+            // An image declares these as `VOLUME`, whatever their files look like.
+            data_paths: self.saved.ephemeral_paths.clone(),
+        };
+        let found = std::mem::take(&mut self.inputs.data).found;
+        Some(FinalSearch { retention: self.context.storage.retention.clone(), request, found })
+    }
+
+    /// Retains the files of a program that has ended while the host was away.
+    pub(super) async fn retain_abandoned_data(&mut self) {
+        if self.program.process.is_none()
+            && let Some(search) = self.final_search()
+        {
+            self.note_retention(spawn_blocking(|| search.run()).await.unwrap_or_default()).await;
+        }
+    }
+
+    pub(super) async fn note_retention(&mut self, lines: Vec<String>) {
+        for line in lines {
+            self.append_output(format!("atoll: {line}\n")).await;
+        }
     }
 }

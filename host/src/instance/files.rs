@@ -145,7 +145,7 @@ impl Instance {
         let (mounting, progress) = self.mounting().unzip();
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
-        let mount_points = self.mount_points();
+        let (mount_points, adoption) = (self.mount_points(), self.adoption());
         let access = volumes::VolumeAccess::of(&self.saved.spec);
         let (size_limits, mut resize) = (self.volume_limits(), self.volume_resize());
         let (say, said) = watch::channel(String::new());
@@ -198,6 +198,9 @@ impl Instance {
             .map_err(|full| full.to_string())?;
             let disk_warning = unpack_files(&context, &record, &say).await?;
             mount_points.check()?;
+            if let Some(adoption) = adoption.as_ref().filter(|_| is_usable) {
+                adoption.plan().await?;
+            }
             if let Some(resize) = resize.as_mut().filter(|_| is_usable) {
                 resize.begin(&say, cancellation).await?;
             }
@@ -205,12 +208,18 @@ impl Instance {
                 Some(plan) => Some(plan.carry_out(&say, mounting.as_ref()).await?),
                 None => None,
             };
+            if let Some((adoption, mounting)) = adoption.as_ref().zip(mounting.as_ref()) {
+                adoption.await_previous(mounting, &say).await;
+            }
             let mut lock = match &mounting {
                 Some(mounting) => mounting.lock(&say).await?,
                 None => None,
             };
             if let Some(resize) = &mut resize {
                 lock = resize.finish(lock).await?;
+            }
+            if let Some(adoption) = &adoption {
+                adoption.finish().await?;
             }
             let container = match container {
                 Some(prepared) => Some(prepared.adopt_volumes(&say, mounting.as_ref()).await?),
@@ -254,6 +263,11 @@ impl Instance {
             Files::News => {
                 let is_prepared =
                     matches!(self.volume_progress(), Some(VolumeState::Prepared | VolumeState::Mounted));
+                if self.saved.has_new_volumes && self.volume_progress() == Some(VolumeState::Prepared) {
+                    // New volumes wait only for the files of a previous instance, which is about to stop.
+                    self.supervisor.begin_handover();
+                    self.tell_sidecar();
+                }
                 self.saved.has_new_volumes &= !is_prepared;
                 self.report().await;
                 if is_prepared { Event::Prepared } else { Event::Tick }

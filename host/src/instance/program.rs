@@ -1,6 +1,7 @@
 //! Starts an instance's program, and cleans up when it has ended.
 
 use super::container::GuestContainer;
+use super::data_watch::FinalSearch;
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report, driver, exit_record};
@@ -209,6 +210,7 @@ impl Instance {
         let is_killed = std::mem::take(&mut self.program.is_killed) || is_overdue();
         let grace =
             stop_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()));
+        let search = self.final_search();
         let look = move || {
             let known = family.map_or(0, |family| end_strays(&family, grace));
             let strays = known + kill_strays(INSTANCE_VARIABLE, instance.as_str());
@@ -226,18 +228,17 @@ impl Instance {
                 tail.push_str(&format!("it was killed: {oom_kill}"));
             }
             cgroups.remove(&instance);
+            let retained = search.map(FinalSearch::run).unwrap_or_default();
             let is_tight = context.config.hard_disk_limits
                 && DiskPressure::at(&context.storage.data_dir) > DiskPressure::None;
             let eviction = context.storage.disk.program_ended(&instance, &storage, is_tight);
-            (tail, !was_well && procfs::is_taken(port), strays, exceeded, oom_kill, eviction)
+            (tail, !was_well && procfs::is_taken(port), strays, exceeded, oom_kill, eviction, retained)
         };
-        let (mut tail, port_taken, strays, exceeded_memory, mut oom_kill, eviction) =
+        let (mut tail, port_taken, strays, exceeded_memory, mut oom_kill, eviction, retained) =
             tokio::task::spawn_blocking(look).await.unwrap_or_default();
         self.program.volume_watch = None;
-        if has_sandbox || self.inputs.lease.is_some() {
-            // A microVM's container has no shim to remove it, and no container may outlive its lease.
-            self.context.remove_container(&self.saved).await;
-        }
+        self.context.remove_container(&self.saved).await;
+        self.note_retention(retained).await;
         if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
             tail.push_str(&format!("\natoll: {full}\n"));
         }

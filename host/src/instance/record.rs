@@ -38,6 +38,7 @@ impl Instance {
                 .last_kill
                 .map(|kill| record::Kill { at_ms: kill.at_ms, stop_timeout_ms: kill.stop_timeout_ms }),
             warnings: self.warnings(),
+            ephemeral_data: self.inputs.data.found.iter().map(|data| format!("{:.200}", data.path)).collect(),
         }
     }
 
@@ -51,7 +52,7 @@ impl Instance {
         let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
         warnings.extend(self.saved.volume_warning.iter().chain(&self.saved.disk_warning).cloned());
         warnings.extend(self.inputs.shortages.warnings());
-        warnings.extend(self.inputs.data.found.as_ref().map(EphemeralData::warning));
+        warnings.extend(self.inputs.data.found.iter().map(EphemeralData::warning));
         if self.saved.lacks_init {
             warnings.push(
                 "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit (podman) or tini (Docker)"

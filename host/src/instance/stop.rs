@@ -70,8 +70,6 @@ impl Instance {
 
     /// Says in the program's output and in the instance's record that the program was killed.
     pub(super) async fn note_kill(&mut self) {
-        // The signal has reached only a container's carrier.
-        self.context.remove_container(&self.saved).await;
         let stop_timeout_ms = self.stop_timeout_ms();
         warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, stop_timeout_ms, "program killed");
         self.saved.last_kill = Some(SavedKill { at_ms: clock::unix_ms(), stop_timeout_ms });

@@ -93,8 +93,10 @@ impl MountProgress {
             let lock = match self.volumes.try_hold(&self.claim.set) {
                 Some(lock) => lock,
                 None => {
-                    let detail = "it is ready, and waits for the previous instance to give up the volumes";
-                    self.enter(VolumeState::Prepared, say, detail.to_owned());
+                    self.report_prepared(
+                        say,
+                        "it is ready, and waits for the previous instance to give up the volumes",
+                    );
                     self.volumes.hold(&self.claim.set).await
                 }
             };
@@ -111,6 +113,11 @@ impl MountProgress {
             );
             let _changed = tokio::time::timeout(LOOK_EVERY, custody_changes.changed()).await;
         }
+    }
+
+    /// Lets control stop the previous instance.
+    pub(super) fn report_prepared(&self, say: &ProgressReporter, detail: &str) {
+        self.enter(VolumeState::Prepared, say, detail.to_owned());
     }
 
     fn enter(&self, state: VolumeState, say: &ProgressReporter, detail: String) {

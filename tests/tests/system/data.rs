@@ -11,6 +11,7 @@ mod failed_moves;
 mod files_in_use;
 pub(crate) mod primary_region;
 mod restores;
+mod retained_data;
 pub(crate) mod shared_volumes;
 mod volume_moves;
 pub(crate) mod volume_safety;

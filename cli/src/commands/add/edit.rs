@@ -1,4 +1,4 @@
-//! Adds a database or a port to a manifest's text, and keeps its comments and layout.
+//! Adds a database, a volume or a port to a manifest's text, and keeps its comments and layout.
 
 use super::template::DatabaseService;
 use atoll_model::{RegionName, ServiceName};
@@ -25,6 +25,22 @@ impl ManifestText {
     pub(in crate::commands) fn with_port(mut self, service: &ServiceName, port: u16) -> Option<String> {
         let table = child(self.document.get_mut("service")?, service.as_str())?;
         table.get("port").is_none().then(|| insert(table, "port", i64::from(port).into()))?;
+        Some(self.with_line_endings(self.document.to_string()))
+    }
+
+    /// Returns the text with one more volume of a service, in the style of those that it has.
+    pub(in crate::commands) fn with_volume<'a>(
+        mut self,
+        service: &ServiceName,
+        keys: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Option<String> {
+        let table = child(self.document.get_mut("service")?, service.as_str())?;
+        let volume = InlineTable::from_iter(keys);
+        match child(table, "volume") {
+            Some(Item::ArrayOfTables(volumes)) => volumes.push(volume.into_table()),
+            Some(volumes) => push(volumes.as_array_mut()?, volume.into()),
+            None => insert(table, "volume", Array::from_iter([volume]).into()),
+        }
         Some(self.with_line_endings(self.document.to_string()))
     }
 

@@ -193,6 +193,7 @@ fn instance_view(
         isolated: facts.map(|facts| facts.isolated),
         separated: facts.map(|facts| facts.separated.clone()).filter(|kind| !kind.is_empty()),
         volumes_missing: seen.is_some_and(|seen| seen.lacks_volumes() && !seen.has_outdated_volumes()),
+        ephemeral_data: facts.map(|facts| facts.ephemeral_data.clone()).unwrap_or_default(),
         warnings: facts.map(|facts| facts.warnings.clone()).unwrap_or_default(),
         crashing: facts.and_then(|facts| crash(facts, unix_ms())),
         last_exit: exit.map(|exit| ExitView {

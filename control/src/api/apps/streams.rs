@@ -228,6 +228,7 @@ fn not_opened(placement: &Placement, error: &AskError) -> Problem {
 async fn note(api: &Api, caller: &Caller, placement: &Placement, to: &To) -> Result<(), Problem> {
     let what = match to {
         To::Volumes(set) => format!("volumes {set}"),
+        To::RetainedData(id) => format!("retained data {id}"),
         To::Command(command) if command.run.is_empty() => "a shell".to_owned(),
         To::Command(command) => shortened(words(&command.run)),
         To::Port(_) => {

@@ -19,7 +19,11 @@ pub(crate) fn place(
     spec: &ServiceSpec,
 ) -> Result<(), StoreError> {
     let has_service_address = spec.has_service_address();
-    let mut body = record::Placement { has_service_address, ..placement_body(change, placement, spec) };
+    let mut body = record::Placement {
+        has_service_address,
+        adopts_files: !spec.volumes.is_empty(),
+        ..placement_body(change, placement, spec)
+    };
     add_url(change, context, placement, &mut body);
     body.set_state(wire_state(placement.state));
     change.put(placement)?;
@@ -72,6 +76,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             .unwrap_or_default()
             .isolate_networks,
         has_service_address: false,
+        adopts_files: false,
         build: String::new(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),

@@ -46,6 +46,11 @@ impl AttachedNodes {
         self.open(host, String::new(), To::Volumes(set.to_string())).await
     }
 
+    /// Asks a host for the bytes of an archive of retained data.
+    pub(crate) async fn open_retained_data(&self, host: &NodeName, id: String) -> Result<Link, AskError> {
+        self.open(host, String::new(), To::RetainedData(id)).await
+    }
+
     async fn open(&self, host: &NodeName, instance: String, to: To) -> Result<Link, AskError> {
         let (arrived, arriving) = oneshot::channel();
         let ticket = Ticket(self, rand::random());

@@ -254,13 +254,15 @@ fn has_stopped_old(deploy: &Deploy, service: &DesiredService) -> bool {
         && (!only_scales(deploy, service) || deploy.restart_before.contains_key(name));
     let Some(target) = service.target.as_ref().filter(|_| replaces) else { return false };
     let runs = |placement: &Placement| placement.state == PlacementState::Run;
-    let mut placed = service.placed.iter().map(|placed| &placed.placement);
+    let placed = service.placed.iter().map(|placed| &placed.placement);
+    let has_old = placed.clone().any(|placement| runs(placement) && was_there(deploy, service, placement));
     if target.stops_first {
-        return !placed.any(|placement| runs(placement) && was_there(deploy, service, placement));
+        return !has_old;
     }
     placed.filter(|placement| !was_there(deploy, service, placement)).any(|placement| {
         let set = service.volumes.iter().find(|set| Some(&set.id) == placement.volumes.as_ref());
-        set.is_some_and(|set| set.created_ms < deploy.started_ms)
+        // New volumes may have waited for the files of the previous instance.
+        set.is_some_and(|set| set.created_ms < deploy.started_ms || !has_old)
             && !service.predecessors(placement).any(runs)
     })
 }

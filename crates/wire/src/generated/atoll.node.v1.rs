@@ -350,7 +350,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 30, 31"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 30, 31"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -386,6 +386,8 @@ pub mod control_message {
         ListVolumes(super::ListVolumes),
         #[prost(message, tag = "25")]
         CheckEngine(super::CheckEngine),
+        #[prost(message, tag = "26")]
+        ListRetainedData(super::ListRetainedData),
         #[prost(message, tag = "30")]
         ReadHealth(super::ReadHealth),
         #[prost(message, tag = "31")]
@@ -613,7 +615,7 @@ pub struct OpenStream {
     pub ticket: u64,
     #[prost(string, tag = "2")]
     pub instance: ::prost::alloc::string::String,
-    #[prost(oneof = "open_stream::To", tags = "3, 4, 60")]
+    #[prost(oneof = "open_stream::To", tags = "3, 4, 60, 61")]
     pub to: ::core::option::Option<open_stream::To>,
 }
 /// Nested message and enum types in `OpenStream`.
@@ -627,6 +629,9 @@ pub mod open_stream {
         /// Spec.volume_set. The stream is about these volumes instead of an instance, and its frames are VolumeFrames.
         #[prost(string, tag = "60")]
         Volumes(::prost::alloc::string::String),
+        /// RetainedData.id. The frames are the bytes of that tar archive.
+        #[prost(string, tag = "61")]
+        RetainedData(::prost::alloc::string::String),
     }
 }
 /// Runs a command beside the instance, in its folder and with its environment.
@@ -873,6 +878,37 @@ pub struct HostVolumes {
     /// When an instance last got them, ms since 1970 by the host's clock. Earlier hosts send 0.
     #[prost(uint64, tag = "4")]
     pub used_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRetainedData {
+    /// org/app/
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedDataAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub archives: ::prost::alloc::vec::Vec<RetainedData>,
+}
+/// The files that one run of a program has left outside its volumes. Times are in ms since 1970.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetainedData {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub instance: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub ended_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub expires_ms: u64,
+    /// The size of the tar archive.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    #[prost(string, repeated, tag = "6")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The paths that a volume has got.
+    #[prost(string, repeated, tag = "7")]
+    pub adopted_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Tells the host to back up an instance's volumes. The answer is a BackupAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1302,7 +1338,10 @@ pub struct NodeMessage {
     /// This is the last answer to the ask.
     #[prost(bool, tag = "5")]
     pub last: bool,
-    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 11, 30, 31")]
+    #[prost(
+        oneof = "node_message::Answer",
+        tags = "3, 4, 6, 7, 8, 9, 10, 11, 12, 30, 31"
+    )]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
 /// Nested message and enum types in `NodeMessage`.
@@ -1325,6 +1364,8 @@ pub mod node_message {
         Certificates(super::CertificatesAnswer),
         #[prost(message, tag = "11")]
         Volumes(super::VolumesAnswer),
+        #[prost(message, tag = "12")]
+        RetainedData(super::RetainedDataAnswer),
         #[prost(message, tag = "30")]
         Health(super::Health),
         #[prost(message, tag = "31")]

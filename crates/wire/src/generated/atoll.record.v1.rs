@@ -1226,6 +1226,10 @@ pub struct Placement {
     /// Whether the instance has its service's address, in place of one of its own.
     #[prost(bool, tag = "9")]
     pub has_service_address: bool,
+    /// Whether a new volume may wait for the files that an instance without it has on this host. Control then drains that
+    /// one when this one reports PREPARED.
+    #[prost(bool, tag = "10")]
+    pub adopts_files: bool,
     /// For a job that builds the spec's bundle: `atoll_model::build::BuildOrder` as JSON.
     #[prost(string, tag = "100")]
     pub build: ::prost::alloc::string::String,
@@ -1607,6 +1611,9 @@ pub struct Instance {
     /// The program has exited, and its restart policy leaves it stopped. The state is HEALTHY after status 0, or else EXITED.
     #[prost(bool, tag = "23")]
     pub terminal: bool,
+    /// The paths of the databases and uploads that its program has written outside its volumes.
+    #[prost(string, repeated, tag = "24")]
+    pub ephemeral_data: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Instance`.
 pub mod instance {

@@ -176,6 +176,7 @@ impl Bench {
                     tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy(),
                     &Metrics::default(),
                 )),
+                retention: crate::disk::retention::Retention::new(&data_dir, &Metrics::new()),
                 data_dir,
                 bundles: Arc::new(bundles),
                 rollback_guard: crate::volumes::generation::RollbackGuard::new(
@@ -304,6 +305,7 @@ impl Bench {
             build: None,
             volumes,
             volumes_exist,
+            adopts_files: false,
             isolate_by_default: false,
             has_service_address: false,
         };

@@ -77,7 +77,7 @@ restart = "on-failure"
 /// The name of a row in the manual, and a function that panics unless the runtime can do that.
 type Case = (&'static str, fn(&Runtime));
 
-const CASES: [Case; 18] = [
+const CASES: [Case; 19] = [
     ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
     ("exec", |runtime| {
         let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
@@ -134,6 +134,15 @@ const CASES: [Case; 18] = [
         let backups = runtime.platform.api("/v1/backups?app=probe");
         let _done = runtime.atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
         assert_eq!(runtime.sh("web", "cd $VOLUME_DATA; busybox cat row dump"), "first\n127.0.0.1");
+    }),
+    ("retained data", |runtime| {
+        runtime.sh("client", "busybox mkdir uploads; echo a-picture >uploads/one");
+        let _done = runtime.atoll(&["restart", "probe/client"]).expect_code(0);
+        let list = runtime.atoll(&["volumes", "retained", "probe", "-o", "json"]).json();
+        let id = list["archives"][0]["id"].as_str().unwrap();
+        assert!(
+            runtime.atoll(&["volumes", "download", id, "-", "--app", "probe"]).stdout.contains("a-picture")
+        );
     }),
     ("limits", |runtime| {
         let output = runtime.atoll(&["run", "probe/client", "--", "./probe", "allocate"]);
@@ -264,7 +273,8 @@ fn sandbox() {
 #[test]
 fn podman() {
     require!("basics", "root", "namespaces", "busybox", "containers");
-    let Some(engine) = Engine::start() else { return };
+    // Only this engine has the driver `overlay`, as servers have.
+    let Some(engine) = Engine::with_stock_images() else { return };
     Runtime { platform: start(&["--engine", &engine.url()]), builder: Some(engine) }.check("podman");
 }
 

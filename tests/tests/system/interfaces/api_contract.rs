@@ -276,6 +276,8 @@ fn known_calls(platform: &Platform) -> Value {
         "GET /v1/backups": of_shop,
         "POST /v1/apps/{app}/services/{service}/backups": [{ "path": { "app": "keeper", "service": "web" } }],
         "POST /v1/apps/{app}/services/{service}/backups/verify": [{ "path": { "app": "keeper", "service": "web" } }],
+        "GET /v1/apps/{app}/retained-data": [{ "path": { "app": "careless" } }],
+        "GET /v1/apps/{app}/retained-data/{id}/archive": [{ "path": { "app": "careless", "id": retained_data(platform) } }],
         "GET /v1/backups/{id}/archive": [{ "path": { "id": backups[0]["id"] } }],
         "POST /v1/backups/{id}/restore": [{ "path": { "id": backups[0]["id"] } }],
         "DELETE /v1/backups/{volumes_id}": [{ "path": { "volumes_id": backups[1]["volumes_id"] } }],
@@ -399,6 +401,18 @@ fn volumes(platform: &Platform) -> (Vec<Value>, Vec<Value>) {
     });
     all.retain(|one| one["id"] != backups[2]["volumes_id"]);
     (all.iter().map(|one| json!({ "path": { "id": one["id"] }, "query": {} })).collect(), backups)
+}
+
+/// The id of an archive with an upload that an instance has left.
+fn retained_data(platform: &Platform) -> Value {
+    let manifest = "manifest = 2\napp = 'careless'\nregions.fra.min = 1\n[service.web]\nport = false\nfiles = ['atoll.toml']\n\
+                    restart = 'on-failure'\nrun = ['sh', '-c', 'sleep 1; mkdir uploads; echo a >uploads/a']";
+    let folder = platform.manifest("careless", manifest);
+    let _deployed = platform.operator().run_in(&folder, &["deploy", "--no-wait"]).expect_code(0);
+    wait_for("its host retains the upload", Duration::from_secs(60), || {
+        Some(platform.api("/v1/apps/careless/retained-data")["archives"][0]["id"].clone())
+            .filter(Value::is_string)
+    })
 }
 
 fn several(one: impl Fn(usize) -> Value) -> Vec<Value> {

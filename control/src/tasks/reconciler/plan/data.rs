@@ -38,7 +38,13 @@ pub(super) fn place_with_data(
         }
     }
     let without_data = want.saturating_sub(here.len().max(running));
-    hosts.extend(load.choose_hosts(service, region, without_data).into_iter().map(|host| (host, None)));
+    // A service's first volumes are made where its instance is, so that they can get that one's files.
+    let previous = sole_instance_without_volumes(service, region).filter(|_| without_data == 1 && want == 1);
+    match previous.filter(|old| situation.hosts_for(service, region).any(|host| *host == old.host)) {
+        Some(old) => hosts.push((old.host.clone(), None)),
+        None => hosts
+            .extend(load.choose_hosts(service, region, without_data).into_iter().map(|host| (host, None))),
+    }
     let has_placed = !hosts.is_empty();
     actions.extend(hosts.into_iter().map(|(host, volumes)| Action::Place {
         cluster: service.cluster.clone(),
@@ -48,6 +54,15 @@ pub(super) fn place_with_data(
         volumes,
     }));
     has_placed
+}
+
+fn sole_instance_without_volumes<'a>(
+    service: &'a DesiredService,
+    region: &RegionName,
+) -> Option<&'a Placement> {
+    let mut running =
+        placements(service).filter(|one| one.region == *region && one.state == PlacementState::Run);
+    running.next().filter(|only| only.volumes.is_none() && running.next().is_none())
 }
 
 impl InRegion<'_> {
@@ -102,7 +117,18 @@ impl InRegion<'_> {
             |old: &Placement| service.volumes.iter().any(|set| Some(&set.id) == old.volumes.as_ref());
         let mut left = Vec::new();
         for old in self.old.iter().copied() {
-            match self.new.iter().find(|new| share_volumes(new, old)) {
+            let is_waiting = |new: &Placement| {
+                situation
+                    .world
+                    .instances
+                    .get(&new.instance)
+                    .is_some_and(|seen| seen.facts.volumes() == Volumes::Prepared)
+            };
+            match self
+                .new
+                .iter()
+                .find(|new| share_volumes(new, old) || (may_adopt_files(new, old) && is_waiting(new)))
+            {
                 Some(new)
                     if situation.memory.is_prepared(
                         &new.instance,
@@ -203,7 +229,7 @@ impl DesiredService {
             .collect()
     }
 
-    /// The instances that were placed on the same volumes before this one.
+    /// The earlier instances that this one may wait for: for their volumes, or for their files.
     pub(crate) fn predecessors<'a>(
         &'a self,
         placement: &'a Placement,
@@ -213,12 +239,19 @@ impl DesiredService {
             (other.placed_ms, &other.instance) < (placement.placed_ms, &placement.instance)
         };
         let candidates = candidates.iter().map(|placed| &placed.placement);
-        candidates.filter(move |other| share_volumes(placement, other) && is_earlier(other))
+        candidates.filter(move |other| {
+            (share_volumes(placement, other) || may_adopt_files(placement, other)) && is_earlier(other)
+        })
     }
 }
 
 fn placements(service: &DesiredService) -> impl Iterator<Item = &Placement> {
     service.placed.iter().map(|placed| &placed.placement)
+}
+
+/// Whether a host may give a new instance's volumes the files of an old one that has none.
+fn may_adopt_files(new: &Placement, old: &Placement) -> bool {
+    new.volumes.is_some() && old.volumes.is_none() && new.host == old.host
 }
 
 fn share_volumes(one: &Placement, other: &Placement) -> bool {

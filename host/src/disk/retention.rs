@@ -1,0 +1,202 @@
+//! Keeps the data that a program has left outside its volumes, for its owner or for a new volume. All methods block.
+//!
+//! Each run has `ID.tar`, and `ID.json`, which is written last.
+
+mod archive;
+mod expiry;
+
+pub(crate) use expiry::RETENTION_MS;
+
+use super::writable::{WritableFolder, measure};
+use super::{DiskPressure, DiskSpace};
+use atoll_model::size::format_size;
+use atoll_model::{ClusterName, InstanceId, ObjectId};
+use atoll_process::Metrics;
+use atoll_process::clock::unix_ms;
+use atoll_process::files::{private_dir, write_atomic};
+use prometheus_client::metrics::gauge::Gauge;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+const FOLDER: &str = "retained";
+/// Maximum size of a run's files that no volume waits for: the next start waits for their copy.
+const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
+/// The age from which an archive without a description counts as abandoned.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+/// The description of the files that one run of a program has left.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RetainedArchive {
+    pub id: ObjectId,
+    pub cluster: ClusterName,
+    pub instance: InstanceId,
+    pub ended_ms: u64,
+    pub bytes: u64,
+    /// As the program has seen them.
+    pub paths: Vec<String>,
+    /// The paths that a volume has got.
+    pub adopted_paths: Vec<String>,
+}
+
+/// A run of a program that has ended, and the paths to keep of it.
+#[derive(Debug)]
+pub(crate) struct RetentionRequest {
+    pub cluster: ClusterName,
+    pub instance: InstanceId,
+    pub started_ms: u64,
+    pub folders: Vec<WritableFolder>,
+    /// The paths of the volumes that its successor adds.
+    pub claimed_paths: Vec<String>,
+    pub data_paths: Vec<String>,
+}
+
+/// The archives of a host. Clones share them.
+#[derive(Debug, Clone)]
+pub(crate) struct Retention {
+    folder: PathBuf,
+    bytes: Gauge,
+    /// Guards the descriptions.
+    changing: Arc<Mutex<()>>,
+}
+
+impl Retention {
+    pub(crate) fn new(data_dir: &Path, metrics: &Metrics) -> Self {
+        let help = "Archives of the data that programs have left outside their volumes";
+        let bytes = metrics.gauge("atoll_host_retained_data_bytes", help);
+        Self { folder: data_dir.join(FOLDER), bytes, changing: Arc::default() }
+    }
+
+    /// Archives the paths for which there is room. Returns the lines for the program's output.
+    pub(crate) fn retain(&self, request: &RetentionRequest) -> Vec<String> {
+        let hash = atoll_routing::hashing::key_of(request.instance.as_str());
+        let id = ObjectId::from_parts(request.started_ms, hash.into());
+        if self.file(&id, "json").exists() {
+            return Vec::new();
+        }
+        let (mut paths, mut notes, mut total) = (Vec::<String>::new(), Vec::new(), 0);
+        let claimed = request.claimed_paths.iter().map(|path| (path, u64::MAX));
+        for (path, limit) in claimed.chain(request.data_paths.iter().map(|path| (path, UNCLAIMED_BYTES_MAX)))
+        {
+            if paths.iter().any(|kept| Path::new(path).starts_with(kept)) {
+                continue;
+            }
+            match measure(&request.folders, path.as_ref())
+                .and_then(|usage| self.admit(usage.bytes, total, limit))
+            {
+                Ok(0) => {}
+                Ok(bytes) => {
+                    total += bytes;
+                    paths.push(path.clone());
+                }
+                Err(cause) => notes.push(format!("`{path}` is lost, and could not be retained: {cause}")),
+            }
+        }
+        if !paths.is_empty() {
+            let names = paths.join("`, `");
+            notes.push(match self.write(&id, request, paths) {
+                Ok(()) => format!("`{names}` is retained for three days: `atoll volumes download {id}`"),
+                Err(cause) => {
+                    let _absent = fs::remove_file(self.file(&id, "tar"));
+                    format!("`{names}` is lost, and could not be retained: {cause}")
+                }
+            });
+        }
+        notes
+    }
+
+    fn admit(&self, bytes: u64, total: u64, limit: u64) -> io::Result<u64> {
+        match bytes {
+            0 => Ok(0),
+            _ if bytes > limit => Err(io::Error::other(format!("it is larger than {}", format_size(limit)))),
+            _ => self.check_room(total.saturating_add(bytes)).map(|()| bytes),
+        }
+    }
+
+    /// Checks that so much can be written without touching the platform's reserve.
+    pub(crate) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        private_dir(&self.folder)?;
+        let space = DiskSpace::of(&self.folder)?;
+        if bytes > space.free_bytes.saturating_sub(space.reserve_bytes()) {
+            return Err(io::Error::other(format!("the host's disk has no room for {}", format_size(bytes))));
+        }
+        Ok(())
+    }
+
+    fn write(&self, id: &ObjectId, request: &RetentionRequest, paths: Vec<String>) -> io::Result<()> {
+        let file = File::create(self.file(id, "tar"))?;
+        archive::pack(&request.folders, &Vec::from_iter(paths.iter().map(Path::new)), &file)?;
+        file.sync_all()?;
+        self.describe(&RetainedArchive {
+            id: id.clone(),
+            cluster: request.cluster.clone(),
+            instance: request.instance.clone(),
+            ended_ms: unix_ms(),
+            bytes: file.metadata()?.len(),
+            paths,
+            adopted_paths: Vec::new(),
+        })?;
+        self.sweep();
+        Ok(())
+    }
+
+    /// Copies a path of an instance's last run into a volume. Returns false if that has not been retained.
+    pub(crate) fn adopt(&self, instance: &InstanceId, path: &str, volume: &Path) -> io::Result<bool> {
+        let last =
+            self.list().into_iter().filter(|one| one.instance == *instance).max_by_key(|one| one.ended_ms);
+        let Some(mut last) =
+            last.filter(|last| last.paths.iter().any(|kept| Path::new(path).starts_with(kept)))
+        else {
+            return Ok(false);
+        };
+        archive::unpack(self.open(&last.id)?, path.as_ref(), volume)?;
+        last.adopted_paths.push(path.to_owned());
+        self.describe(&last).map(|()| true)
+    }
+
+    pub(crate) fn open(&self, id: &ObjectId) -> io::Result<File> {
+        File::open(self.file(id, "tar"))
+    }
+
+    pub(crate) fn list(&self) -> Vec<RetainedArchive> {
+        self.files("json").filter_map(|file| serde_json::from_slice(&fs::read(file).ok()?).ok()).collect()
+    }
+
+    /// Removes what has expired, and what exceeds a tenth of the disk, or all that it can on a nearly full one.
+    pub(crate) fn sweep(&self) {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let Ok(space) = DiskSpace::of(&self.folder) else { return };
+        let bytes_max = if space.pressure() == DiskPressure::Hard { 0 } else { space.total_bytes / 10 };
+        let expired = expiry::select(self.list(), bytes_max, unix_ms());
+        let is_old = |file: &Path| {
+            file.metadata().ok()?.modified().ok()?.elapsed().ok().filter(|age| *age > ABANDONED_AFTER)
+        };
+        let abandoned =
+            self.files("tar").filter(|file| !file.with_extension("json").exists() && is_old(file).is_some());
+        for file in
+            expired.iter().flat_map(|id| ["json", "tar"].map(|ending| self.file(id, ending))).chain(abandoned)
+        {
+            if let Err(cause) = fs::remove_file(&file) {
+                tracing::warn!(file = %file.display(), %cause, "retained data could not be removed");
+            }
+        }
+        self.bytes.set(self.list().iter().map(|archive| archive.bytes.cast_signed()).sum());
+    }
+
+    fn describe(&self, archive: &RetainedArchive) -> io::Result<()> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        write_atomic(&self.file(&archive.id, "json"), &serde_json::to_vec(archive)?, 0o600)
+    }
+
+    fn file(&self, id: &ObjectId, ending: &str) -> PathBuf {
+        self.folder.join(format!("{id}.{ending}"))
+    }
+
+    fn files(&self, ending: &'static str) -> impl Iterator<Item = PathBuf> {
+        let all = self.folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        all.filter(move |file| file.extension().is_some_and(|own| own == ending))
+    }
+}
