@@ -89,7 +89,7 @@ pub(crate) fn walk(
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => continue,
             parent => parent?,
         };
-        walker.descend(parent.as_fd(), below.file_name().unwrap_or(".".as_ref()), path, 0)?;
+        walker.descend(parent.as_fd(), below.file_name().unwrap_or_else(|| ".".as_ref()), path, 0)?;
     }
     Ok(())
 }

@@ -11,6 +11,10 @@ use crate::streams::Isolation;
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
 use std::process::Command;
+use std::time::Duration;
+
+/// How long the processes of a killed container may take to end.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A command without input, for a health check or the length of a queue.
 pub(super) enum ProbeCommand {
@@ -189,7 +193,14 @@ impl RuntimeDriver for ContainerDriver {
             instance.context.runtime.containers.suspicion.notify_one();
         }
         let file = instance.folder.join(OOM_FILE);
+        let first =
+            instance.program.container.get().and_then(|first| Process::adopt(first.pid, first.start_time));
         Box::pin(async move {
+            // A container outlives a shim that was killed, and must not write while its files are retained.
+            if let Some(first) = first {
+                first.signal(Signal::KILL);
+                let _is_stuck = tokio::time::timeout(KILL_TIMEOUT, first.leader_ended()).await;
+            }
             let report = tokio::fs::read_to_string(&file).await.ok()?;
             tokio::fs::remove_file(&file).await.ok().map(|()| report)
         })
