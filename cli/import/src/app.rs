@@ -126,6 +126,7 @@ pub(crate) struct ContainerSettings {
     pub(crate) user: Option<String>,
     pub(crate) working_dir: Option<String>,
     pub(crate) hostname: Option<String>,
+    pub(crate) omits_port_variable: bool,
     pub(crate) stop_signal: Option<String>,
     pub(crate) read_only: bool,
     pub(crate) init: Option<bool>,

@@ -42,8 +42,9 @@ pub(crate) fn settle(app: &mut App, name: &AppName, options: &Options<'_>, notes
         let reads_port = app_reads_port || others_set(&service.env);
         let own_port = service.env.iter().rfind(|variable| variable.name == "PORT").cloned();
         let own_port = own_port.or_else(|| app_port.clone());
-        // Without a main port, the platform sets none, and the program may still listen there.
-        let keeps_port = app.uses_service_names && !service.listens && service.container.is_some();
+        // Under Compose, a container has the `PORT` of its file or its image, whichever of its ports is the main one.
+        let keeps_port = app.uses_service_names && service.container.is_some();
+        service.settings.omits_port_variable = keeps_port && service.listens;
         service.env.retain(|variable| variable.name != "PORT" || keeps_port);
         match (service.listens, &service.container) {
             (true, Some(_)) => keep_port(service, own_port, notes),
@@ -221,7 +222,9 @@ fn keep_port(service: &mut Service, own: Option<Variable>, notes: &mut Notes) {
     let is_port = |port: &String| port.parse::<u16>().is_ok_and(|port| port > 0);
     let from_variable = own.as_ref().map(|(_, port)| port.clone());
     service.port = service.port.take().or(from_variable).filter(is_port);
-    if let Some((line, _)) = own.filter(|(_, port)| Some(port) != service.port.as_ref()) {
+    if let Some((line, _)) =
+        own.filter(|(_, port)| Some(port) != service.port.as_ref() && !service.settings.omits_port_variable)
+    {
         notes.lost(line, "PORT", "Atoll sets `PORT` to each service's own `port`, not to this value");
     }
     clean_checks(service, notes);

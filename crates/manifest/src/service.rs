@@ -89,9 +89,11 @@ pub(super) fn read(
     let schedule = read_schedule(table, problems);
     let port = has_port(table) && schedule.is_none();
     let fixed_port = if image::is_container(table) { None } else { image::read_port(table, problems) };
+    let omits_port_variable = table.boolean("port_variable", problems) == Some(false);
+    let sets_port = port && !omits_port_variable;
     let mut env = defaults.env.clone();
     if let Some(section) = table.table("env", problems) {
-        env.extend(env::read(&section, port, problems));
+        env.extend(env::read(&section, sets_port, problems));
     }
     let calls = mesh::read_calls(table, &env, siblings, &defaults.without_port, problems);
     let proxy_env = match table.get("proxy_env") {
@@ -100,8 +102,15 @@ pub(super) fn read(
     };
     let xds = table.boolean("xds", problems).unwrap_or(false);
     let (volumes, shared_volumes) = image::read_volumes(table, problems);
-    let variables =
-        |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port, xds, dumps: false };
+    let variables = |port: bool| Variables {
+        env: &env,
+        calls: &calls,
+        siblings,
+        volumes: &volumes,
+        port: port && sets_port,
+        xds,
+        dumps: false,
+    };
     let is_set = |name: &str| wrong_variable(&format!("${{{name}}}"), &variables(port)).is_none();
     env.check_references(table.path(), is_set, problems);
     let run = match table.get("run") {
@@ -168,6 +177,7 @@ pub(super) fn read(
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),
+        omits_port_variable,
         microvm: table.boolean("microvm", problems).unwrap_or_default(),
         network_identity: table
             .boolean("network_identity", problems)
@@ -454,7 +464,7 @@ fn wrong_variable(text: &str, variables: &Variables<'_>) -> Option<String> {
         Err(error) => return Some(error.to_string()),
     };
     if !variables.port && names.contains(&"PORT") && !variables.env.has("PORT") {
-        return Some("`$PORT` is not set: this listens nowhere".to_owned());
+        return Some("`$PORT` is not set: this listens nowhere, or has `port_variable = false`".to_owned());
     }
     if let Some(name) = names.iter().find(|name| variables.env.is_secret_value(name)) {
         return Some(format!(

@@ -223,7 +223,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "public = true",
         "port = false\npublic = true",
-        "atoll.toml:9:32: service.web.run: `$PORT` is not set: this listens nowhere",
+        "atoll.toml:9:32: service.web.run: `$PORT` is not set: this listens nowhere, or has `port_variable = false`",
     ),
     (
         "public = true",
@@ -267,7 +267,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "public = true",
         "schedule = \"0 0 * * *\"",
-        "atoll.toml:9:32: service.web.run: `$PORT` is not set: this listens nowhere",
+        "atoll.toml:9:32: service.web.run: `$PORT` is not set: this listens nowhere, or has `port_variable = false`",
     ),
     (
         "public = true",

@@ -234,6 +234,9 @@ pub struct ServiceSpec {
     /// Whether each of its instances and jobs has a kernel of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub microvm: bool,
+    /// Whether the platform leaves `PORT` as the image or `env` has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_port_variable: bool,
     /// Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub network_identity: bool,

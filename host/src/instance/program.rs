@@ -147,7 +147,7 @@ impl Instance {
     pub(super) fn own_variables(&self) -> BTreeMap<String, String> {
         let (saved, context) = (&self.saved, &self.context);
         let mut environment = BTreeMap::new();
-        if self.has_port() {
+        if self.has_port() && !saved.spec.omits_port_variable {
             environment.insert("PORT".to_owned(), saved.port.to_string());
         }
         let ClusterName { app, service, .. } = &saved.cluster;

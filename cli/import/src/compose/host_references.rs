@@ -2,17 +2,23 @@
 //!
 //! The same word may be a database, a bucket or a public domain, so each replacement and each doubt gets a note.
 
-use super::Draft;
+use super::{Draft, images};
 use crate::app::{Probe, Setting, Variable};
 use crate::notes::Notes;
 use std::ops::Range;
 
 /// The texts before a host that is no part of a URL.
-const BEFORE_HOST: [&str; 8] =
-    ["host=", "server=", "source=", "-h ", "--host ", "/dev/tcp/", "nc -z ", "tcp("];
+const BEFORE_HOST: [&str; 9] =
+    ["announce-ip ", "host=", "server=", "source=", "-h ", "--host ", "/dev/tcp/", "nc -z ", "tcp("];
 /// Parts of the names of variables whose whole value is a host.
 const HOST_VARIABLES: [&str; 10] =
     ["HOSTNAME", "HOST", "ADDR", "SERVER", "URL", "URI", "ENDPOINT", "BROKER", "NODE", "UPSTREAM"];
+/// Parts of the names of variables that list hosts.
+const LIST_VARIABLES: [&str; 8] =
+    ["HOSTS", "PEERS", "SEEDS", "NODES", "SERVERS", "BROKERS", "MEMBERS", "ADDRESSES"];
+/// Words in the names of variables whose values, unless they are URLs, only look like addresses.
+const OTHER_VARIABLES: [&str; 10] =
+    ["VHOST", "PREFIX", "IMAGE", "USER", "USERS", "AUTH", "KEY", "TAG", "NAMESPACE", "VERSION"];
 /// The schemes of URLs that begin with a bucket or a file.
 const HOSTLESS_SCHEMES: [&str; 14] = [
     "s3", "s3a", "gs", "gcs", "b2", "r2", "oss", "az", "azure", "swift", "sqlite", "sqlite3", "file", "unix",
@@ -39,6 +45,15 @@ pub(super) struct HostName<'a> {
     pub is_own: bool,
 }
 
+/// The evidence around a text that it is a host.
+#[derive(Clone, Copy)]
+struct Context {
+    is_host: bool,
+    /// Whether commas or spaces may separate several hosts in it.
+    is_list: bool,
+    port: Option<u16>,
+}
+
 impl HostName<'_> {
     /// Whether an address stands for the service. An alias with dots is often its public domain, for links and mail.
     pub(super) fn is_call(self, address: &Address) -> bool {
@@ -51,43 +66,57 @@ impl HostName<'_> {
         for variable in &mut draft.service.env {
             let Setting::Text(text) = &mut variable.value else { continue };
             let upper = variable.name.to_uppercase();
+            if upper.rsplit('_').next().is_some_and(|word| OTHER_VARIABLES.contains(&word))
+                && !text.contains("://")
+            {
+                continue;
+            }
+            let is_list =
+                LIST_VARIABLES.into_iter().any(|kind| upper.contains(kind)) && !upper.contains("ALLOWED");
             let kind = HOST_VARIABLES.into_iter().find(|kind| upper.contains(kind));
             // `DB_HOST` goes with `DB_PORT`.
-            let port = kind.map(|kind| port_in(&env, &upper.replace(kind, "PORT")));
-            all.extend(self.replace(text, port, (variable.line, &variable.name), notes));
+            let port = kind.and_then(|kind| port_in(&env, &upper.replace(kind, "PORT")));
+            let context = Context { is_host: kind.is_some() || is_list, is_list, port };
+            all.extend(self.replace(text, context, (variable.line, &variable.name), notes));
         }
         let (line, key) = (draft.service.line, draft.key_of("command"));
         let checks = draft.service.checks.iter_mut();
         let checks = checks
             .filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
         for words in draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks) {
-            let mut is_host = false;
-            for word in words {
-                all.extend(self.replace(word, is_host.then_some(None), (line, &key), notes));
-                is_host = ["-h", "--host"].contains(&word.as_str());
+            let ports = Vec::from_iter(words.iter().skip(1).map(|next| separate_port(next)).chain([None]));
+            let mut follows_option = false;
+            for (word, port) in words.iter_mut().zip(ports) {
+                let context = Context { is_host: follows_option || port.is_some(), is_list: false, port };
+                all.extend(self.replace(word, context, (line, &key), notes));
+                follows_option = is_host_option(word);
             }
         }
         all
     }
 
-    /// `as_host` is set if the whole text would be a host, and has the port that goes with it.
     fn replace(
         self,
         text: &mut String,
-        as_host: Option<Option<u16>>,
+        Context { is_host, is_list, port }: Context,
         (line, key): (usize, &str),
         notes: &mut Notes,
     ) -> Vec<Address> {
-        let (Self { text: host, replacement, .. }, is_whole) = (self, text == self.text);
-        let mut found = match as_host.filter(|_| is_whole) {
-            Some(port) => {
-                vec![Address { name: 0..host.len(), port, is_http: false, is_internal: is_internal(port) }]
+        let Self { text: host, replacement, .. } = self;
+        let address = |name: Range<usize>| {
+            let is_alone = is_host && (text == host || (is_list && is_element(text, &name)));
+            match is_alone {
+                true => Some(Address { name, port, is_http: false, is_internal: is_internal(port) }),
+                false => address_at(text, name),
             }
-            None => find(text, host),
         };
-        let is_doubtful =
-            (is_whole && found.is_empty()) || !found.iter().all(|address| self.is_call(address));
-        found.retain(|address| self.is_call(address));
+        let (mut found, mut is_doubtful) = (Vec::new(), false);
+        for name in text.match_indices(host).map(|(at, _)| at..at + host.len()) {
+            match address(name.clone()) {
+                Some(address) if self.is_call(&address) => found.push(address),
+                other => is_doubtful |= other.is_some() || is_element(text, &name),
+            }
+        }
         found.iter().rev().for_each(|address| text.replace_range(address.name.clone(), replacement));
         if host != replacement && !found.is_empty() {
             notes.lost(
@@ -96,7 +125,7 @@ impl HostName<'_> {
                 format!("the host `{host}` becomes `{replacement}`, the name of that service"),
             );
         }
-        if host != replacement && is_doubtful && !self.is_own {
+        if host != replacement && is_doubtful && !(self.is_own && host.contains('.')) {
             let what = format!(
                 "`{host}` stays, and does not lead to the service: write `{replacement}` if you mean that"
             );
@@ -104,6 +133,29 @@ impl HostName<'_> {
         }
         found
     }
+}
+
+/// Whether a part of a text stands by itself, as in a list or a script.
+fn is_element(text: &str, part: &Range<usize>) -> bool {
+    let is_separator = |char: char| char.is_whitespace() || ",;=[]\"'".contains(char);
+    let (before, after) =
+        (text.get(..part.start).unwrap_or_default(), text.get(part.end..).unwrap_or_default());
+    before.chars().next_back().is_none_or(is_separator) && after.chars().next().is_none_or(is_separator)
+}
+
+/// A port that follows its host as a word of its own, as in `replicaof HOST 6379`. Other numbers may be timeouts.
+fn separate_port(text: &str) -> Option<u16> {
+    text.split([' ', '\n', ';', '"', '\'', '\\'])
+        .next()?
+        .parse()
+        .ok()
+        .filter(|port| images::is_store_port(*port))
+}
+
+fn is_host_option(word: &str) -> bool {
+    word == "-h"
+        || (word.starts_with("--")
+            && ["-host", "-ip", "-addr", "-address"].iter().any(|end| word.ends_with(end)))
 }
 
 fn port_in(env: &[Variable], name: &str) -> Option<u16> {
@@ -137,6 +189,7 @@ fn address_at(text: &str, name: Range<usize>) -> Option<Address> {
     let digits =
         after.strip_prefix(':').and_then(|rest| rest.split(|char: char| !char.is_ascii_digit()).next());
     let port = digits.and_then(|digits| digits.parse::<u16>().ok()).filter(|port| *port > 0);
+    let port = port.or_else(|| separate_port(after.strip_prefix(' ')?));
     let mut word = Vec::from_iter(before.chars().rev().take(1_024).take_while(|char| !char.is_whitespace()));
     word.reverse();
     let word = String::from_iter(word).to_lowercase();
@@ -175,6 +228,7 @@ mod tests {
             ("db:1,db:2", &[1, 2]),
             ("proxy_pass http://db;", &[80]),
             ("Host=db;Database=db", &[0]),
+            ("echo 'sentinel monitor db db 6379 2'; echo 'sentinel failover-timeout db 10000'", &[6379]),
             ("postgres://app@db/app app:secret@db/app git@db:repo", &[0, 0, 0]),
             ("db mydb:1 db.example.com:1 library/db:17 http://db-2", &[]),
             ("s3://db/backups sqlite://db admin@db mailto:admin@db", &[]),

@@ -231,12 +231,13 @@ fn an_error_in_another_file_names_that() {
 }
 
 #[test]
-fn a_service_without_a_main_port_keeps_its_port_variable() {
+fn a_service_keeps_its_port_variable() {
     let text = "services:
   proxy: { image: a, ports: ['80:80'] }
   api: { image: b, environment: { PORT: 3000 }, healthcheck: { test: 'curl localhost:$$PORT' } }
 ";
     let (manifest, _) = deployed(text, &[]);
+    assert!(service(&manifest, "proxy").omits_port_variable);
     assert_eq!(
         (&*service(&manifest, "api").env["PORT"], port(&manifest, "api")),
         ("3000", (None, Protocol::None))
@@ -270,6 +271,23 @@ fn an_alias_is_replaced_only_where_it_is_called_and_each_place_is_named() {
     };
     assert_eq!(keys("becomes `web`").len(), 2);
     assert_eq!(keys("stays, and does not lead"), ["URL, SERVER_NAME", "DATABASE"]);
+}
+
+#[test]
+fn an_alias_is_replaced_in_the_settings_of_clusters() {
+    let text = "services:
+  one: { image: a, container_name: first, command: server --replica-announce-ip first }
+  two:
+    image: a
+    command: server --replicaof first 6379
+    environment: { SEED_HOSTS: 'first,two', AMQP_VHOST: first, KEY_PREFIX: 'first:2024', ORDER: 'first,last' }
+";
+    let (manifest, import) = deployed(text, &[]);
+    let two = service(&manifest, "two");
+    assert_eq!(service(&manifest, "one").container.args.clone().unwrap()[2], "one");
+    assert_eq!(Vec::from_iter(two.env.values()), ["first", "first:2024", "first,last", "one,two"]);
+    assert_eq!(two.container.args.clone().unwrap(), ["server", "--replicaof", "one", "6379"]);
+    assert!(import.notes.iter().any(|note| note.keys() == "ORDER" && note.what.contains("stays")));
 }
 
 #[test]

@@ -32,6 +32,9 @@ pub(super) fn keys(service: &Service, options: &Options<'_>) -> String {
             let _ = writeln!(text, "{key} = {}", quoted(value));
         }
     }
+    if settings.omits_port_variable {
+        text += "port_variable = false\n";
+    }
     if settings.read_only {
         text += "read_only = true\n";
     }

@@ -447,6 +447,19 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "The hostname of its instances. It needs `network_identity`",
         restarts: fields!(hostname),
     }
+    "port_variable" {
+        example: "port_variable = false",
+        default: "`true`",
+        text: "Whether the platform sets `PORT`. Without that, the program must listen on `port` by itself, and `env` may \
+            have a `PORT`",
+        restarts: fields!(omits_port_variable),
+        needs: &[Requirement {
+            feature: Feature("port-variable"),
+            scope: Scope::OwnHosts,
+            field: "port_variable",
+            is_used: |spec| spec.omits_port_variable,
+        }],
+    }
     "microvm" {
         example: "microvm = true",
         default: "`false`, unless the organization must use them",
