@@ -150,6 +150,7 @@ async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
         }
         return Ok(found);
     };
+    super::removals::refuse_lost_protections(&detail)?;
     found.app.has_revisions = true;
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
