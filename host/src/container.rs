@@ -33,6 +33,7 @@ pub use carrier::{CarrierConfig, carry_container};
 pub(crate) use carrier::{NOT_STARTED, over_memory};
 pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
+pub(crate) use owners::id_in_container;
 pub(crate) use session::ExecSession;
 pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, uploaded_files, volumes};
 

@@ -138,7 +138,7 @@ pub(crate) struct InstanceRecord {
     /// Whether its new volumes may wait for the files of a previous instance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopts_files: bool,
-    /// Why the limit of its volumes, and that of its other files, is not as the manifest has it.
+    /// Why the limit of its volumes, and its other files, are not as the manifest has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_warning: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

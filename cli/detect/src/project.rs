@@ -123,7 +123,7 @@ fn use_sqlite(name: &str, program: &mut Program, sqlite: Sqlite) {
         ),
         Sqlite::InInstance => format!(
             "warning: what `{name}` writes to SQLite is lost when an instance is replaced: use `atoll add postgres`, or \
-             keep the file in a `[[service.{name}.volume]]`"
+             keep the file with `atoll volumes add FILE`"
         ),
     });
 }

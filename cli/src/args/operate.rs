@@ -504,7 +504,7 @@ pub(crate) enum VolumesCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct VolumeAddArgs {
-    /// The folder: relative among a program's files, or absolute in a container
+    /// A folder or a SQLite file among a program's files, or an absolute folder in a container
     pub path: String,
     /// The service [default: the only one, or `web`]
     #[arg(long, value_name = "NAME")]

@@ -62,10 +62,6 @@ const HINTS: &[(&[&str], &str)] = &[
         "`atoll add postgres` adds a database (also redis, mysql), and `atoll connect db` opens its client",
     ),
     (&["certs add", "certs create"], "`atoll domains add DOMAIN` adds a domain, and gets its certificate"),
-    (
-        &["volumes add", "volumes create"],
-        "add `[[service.NAME.volume]]` to atoll.toml, and run `atoll deploy`",
-    ),
     (&["members add"], "`atoll invite NAME --role deploy` makes a link with which a person signs in"),
     (
         &["secrets get", "secrets show"],

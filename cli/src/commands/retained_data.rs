@@ -36,7 +36,7 @@ pub(super) async fn list(app: Option<String>, global: &Global) -> Outcome {
         json!({
             "id": archive.id, "service": archive.service, "ended": format!("{} ago", out::age(unix_ms(), archive.ended_ms)),
             "expires": out::age(archive.expires_ms, unix_ms()), "size": format_size(archive.bytes),
-            "paths": archive.paths.join(", "),
+            "paths": if archive.paths.is_empty() { "other files".to_owned() } else { archive.paths.join(", ") },
         })
     };
     out::table(&COLUMNS, &Vec::from_iter(list.archives.iter().map(row)), "no retained data");
@@ -92,7 +92,7 @@ fn describe(app: &str, archive: &RetainedDataView, is_deployed: bool) -> Vec<Str
     lines.extend((!left.is_empty()).then(|| {
         format!(
             "warning: {app}/{service} goes on without `{}`; for three days, `atoll volumes download {id} --app {app}` \
-             gets that data",
+             gets that data, and its other new files",
             left.join("`, `")
         )
     }));

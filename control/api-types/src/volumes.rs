@@ -190,7 +190,7 @@ pub struct RetainedDataView {
     pub expires_ms: u64,
     /// The size of the tar archive.
     pub bytes: u64,
-    /// Its files and folders, as the program has seen them.
+    /// Its databases and uploads, as the program has seen them. The archive also has other files that it has written.
     pub paths: Vec<String>,
     /// The folders that a new volume has got.
     pub adopted_paths: Vec<String>,

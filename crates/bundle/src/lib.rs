@@ -12,6 +12,7 @@
 
 mod batch_head;
 mod digest;
+mod file_kinds;
 #[cfg(target_os = "linux")]
 pub mod file_times;
 mod list;
@@ -33,9 +34,10 @@ mod unpack;
 
 pub use batch_head::{batch_head, read_batch_head};
 pub use digest::{Digest, DigestError, Hasher};
+pub use file_kinds::{code_files, is_database_file};
 pub use list::{BYTES_MAX, ENTRIES_MAX, Entry, LIST_BYTES_MAX, List, ListError};
 #[cfg(target_os = "linux")]
-pub use mount_point::{fill_volume, mount_point};
+pub use mount_point::{database_place, fill_volume, link_database, mount_point};
 pub use pack::{ContentSource, PackError, PackedBundle, pack, pack_filtered};
 pub use path::{PATH_BYTES_MAX, PathFault};
 #[cfg(target_os = "linux")]

@@ -14,6 +14,39 @@ use std::path::{Path, PathBuf};
 /// The folder of a volume in which its first files wait until all are on the disk.
 const STAGING: &str = ".atoll-fill";
 
+/// Finds the place of a [database file](crate::is_database_file) below `root`, in which no program has run yet.
+pub fn database_place(root: &Path, path: &str) -> io::Result<PathBuf> {
+    crate::path::check(path).map_err(io::Error::other)?;
+    path.rsplit_once('/').map(|(folder, _)| mount_point(root, folder)).transpose()?;
+    let place = root.join(path);
+    match fs::symlink_metadata(&place) {
+        Ok(facts) if !facts.is_file() => {
+            Err(io::Error::other("its ending is that of a database, and it is no file"))
+        }
+        _ => Ok(place),
+    }
+}
+
+/// Replaces a [`database_place`] with a link into a volume, where SQLite then keeps its journal too. With `fills`, an
+/// empty volume first gets the deployed file. Returns whether it has.
+pub fn link_database(place: &Path, volume: &Path, fills: bool) -> io::Result<bool> {
+    let (target, staging) = (volume.join(place.file_name().unwrap_or_default()), volume.join(STAGING));
+    let is_filled = fills && place.exists() && is_empty(volume)?;
+    if is_filled {
+        let _absent = fs::remove_file(&staging);
+        let mut copy = File::create_new(&staging)?;
+        io::copy(&mut File::open(place)?, &mut copy).and_then(|_| copy.sync_all())?;
+        fs::rename(staging, &target).and_then(|()| File::open(volume)?.sync_all())?;
+    }
+    let _absent = fs::remove_file(place);
+    std::os::unix::fs::symlink(target, place).map(|()| is_filled)
+}
+
+fn is_empty(volume: &Path) -> io::Result<bool> {
+    let names = fs::read_dir(volume)?.take(2).map(|entry| Ok(entry?.file_name()));
+    Ok(names.collect::<io::Result<Vec<_>>>()?.iter().all(|name| name == STAGING))
+}
+
 /// Makes sure that `path` is a folder below `root`, in which no program has run yet.
 pub fn mount_point(root: &Path, path: &str) -> io::Result<PathBuf> {
     crate::path::check(path).map_err(io::Error::other)?;
@@ -33,9 +66,7 @@ pub fn mount_point(root: &Path, path: &str) -> io::Result<PathBuf> {
 
 /// Gives an empty volume the files of its [`mount_point`]. Returns whether it has got any.
 pub fn fill_volume(place: &Path, volume: &Path) -> io::Result<bool> {
-    let names = fs::read_dir(volume)?.take(2).map(|entry| Ok(entry?.file_name()));
-    let is_empty = names.collect::<io::Result<Vec<_>>>()?.iter().all(|name| name == STAGING);
-    let is_filled = is_empty && fs::read_dir(place)?.next().is_some();
+    let is_filled = is_empty(volume)? && fs::read_dir(place)?.next().is_some();
     if is_filled {
         fill(place, volume)?;
     }

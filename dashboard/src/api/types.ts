@@ -2618,7 +2618,7 @@ export type RetainedDataView = {
   host: string;
   id: string;
   instance: string;
-  /** Its files and folders, as the program has seen them. */
+  /** Its databases and uploads, as the program has seen them. The archive also has other files that it has written. */
   paths: string[];
   service: string;
 };
@@ -2951,6 +2951,8 @@ export type ServiceSpec = {
   mounted_secrets?: string[];
   /** Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1. */
   network_identity?: boolean;
+  /** Whether the platform leaves `PORT` as the image or `env` has it. */
+  omits_port_variable?: boolean;
   /** The port of a program without an image, for hosts that isolate instances. Default: the host picks one. */
   port?: number | null;
   /** Further ports, by their names. */

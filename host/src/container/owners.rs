@@ -23,6 +23,11 @@ fn shifted(id: u32, first_id: Option<u32>) -> u32 {
     }
 }
 
+/// The id by which a container knows one of the host's.
+pub(crate) fn id_in_container(id: u32) -> u32 {
+    shifted(id, None)
+}
+
 /// Shifts all owners and ACLs, unless the folder is in the range already. No program may be using it. Links are not
 /// followed. Blocks.
 pub(super) fn shift(folder: &Path, first_id: Option<u32>) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use super::writable::WritableFolder;
 use atoll_bundle::open_below;
 use std::collections::VecDeque;
+use std::fs::Metadata;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -22,9 +23,15 @@ const SKIPPED: &[&str] = &[
     ".pki",
     "tmp",
     "temp",
-    "static",
     "staticfiles",
 ];
+/// The places and endings of files that hold no data of users.
+const SYSTEM_FOLDERS: &[&str] = &["/etc", "/run", "/var/run", "/var/log"];
+const TRANSIENT_ENDINGS: &[&str] = &["log", "pid", "lock", "pyc"];
+const MEDIA_ENDINGS: &[&str] =
+    &["jpg", "jpeg", "png", "gif", "webp", "avif", "heic", "pdf", "mp3", "mp4", "docx", "xlsx"];
+/// Such files that a program writes so soon after its start are taken for its own assets.
+const START_TIME: Duration = Duration::from_secs(20);
 const UPLOAD_FOLDERS: &[&str] = &["/uploads/", "/upload/", "/media/", "/attachments/", "/storage/app/"];
 /// The files by which the data folders of PostgreSQL, MySQL, MongoDB and Redis are known.
 const SERVER_FILES: &[&str] =
@@ -40,22 +47,41 @@ pub(crate) struct EphemeralData {
     pub path: String,
 }
 
-impl EphemeralData {
-    /// The first findings that were written after a time, in ms since 1970. Blocks.
-    pub(crate) fn find(folders: &[WritableFolder], since_ms: u64) -> Vec<Self> {
-        let (since, mut found) = (SystemTime::UNIX_EPOCH + Duration::from_millis(since_ms), Vec::new());
-        folders.iter().for_each(|root| Self::search(root, since, &mut found));
-        found
+/// The later of a file's creation and its last change: `tar` and `cp -p` make files with old times.
+fn written_at(metadata: &Metadata) -> Option<SystemTime> {
+    metadata.modified().ok().max(metadata.created().ok())
+}
+
+/// The paths that a copy of one needs: a SQLite database may have a log or a journal.
+pub(crate) fn with_journals(path: &str, is_sqlite: bool) -> Vec<String> {
+    let endings: &[&str] = if is_sqlite { &["", "-wal", "-journal"] } else { &[""] };
+    endings.iter().map(|ending| format!("{path}{ending}")).collect()
+}
+
+/// The files that a program has written.
+#[derive(Debug, Default)]
+pub(crate) struct WrittenFiles {
+    pub data: Vec<EphemeralData>,
+    /// The other files, which may be data too.
+    pub others: Vec<String>,
+}
+
+impl WrittenFiles {
+    /// Blocks.
+    pub(crate) fn search(folders: &[WritableFolder], since_ms: u64) -> Self {
+        let (since, mut files) = (SystemTime::UNIX_EPOCH + Duration::from_millis(since_ms), Self::default());
+        folders.iter().for_each(|root| files.search_below(root, since));
+        files
     }
 
-    fn search(root: &WritableFolder, since: SystemTime, found: &mut Vec<Self>) {
+    fn search_below(&mut self, root: &WritableFolder, since: SystemTime) {
         let (mut folders, mut budget) = (VecDeque::from([PathBuf::new()]), ENTRIES_MAX);
         while let Some(folder) = folders.pop_front() {
             for entry in root.source.join(&folder).read_dir().into_iter().flatten().flatten() {
-                if found.iter().any(|data| data.contains(root.target.join(&folder))) {
+                if self.data.iter().any(|data| data.contains(root.target.join(&folder))) {
                     break;
                 }
-                if budget == 0 || found.len() >= FINDINGS_MAX {
+                if budget == 0 {
                     return;
                 }
                 budget -= 1;
@@ -67,12 +93,38 @@ impl EphemeralData {
                 }
                 if metadata.is_dir() {
                     folders.push_back(folder.join(name));
-                } else if metadata.is_file() && metadata.modified().is_ok_and(|time| time > since) {
-                    let data = Self::of_file(root, &folder.join(name));
-                    found.extend(data.filter(|data| !found.contains(data)));
+                } else if metadata.is_file()
+                    && let Some(age) = written_at(&metadata).and_then(|time| time.duration_since(since).ok())
+                {
+                    self.add(root, &folder.join(name), metadata.len(), age > START_TIME);
                 }
             }
         }
+    }
+
+    fn add(&mut self, root: &WritableFolder, file: &Path, bytes: u64, follows_start: bool) {
+        let media = || EphemeralData::of_media(&root.target.join(file)).filter(|_| follows_start);
+        match EphemeralData::of_file(root, file).or_else(media).filter(|_| self.data.len() < FINDINGS_MAX) {
+            Some(data) if self.data.contains(&data) => {}
+            Some(data) => self.data.push(data),
+            None => {
+                let path = root.target.join(file);
+                // An engine leaves an empty file below each one that it mounts.
+                let is_transient = bytes == 0
+                    || SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
+                    || path
+                        .extension()
+                        .is_some_and(|ending| TRANSIENT_ENDINGS.iter().any(|known| ending == *known));
+                self.others.extend(path.to_str().filter(|_| !is_transient).map(str::to_owned));
+            }
+        }
+    }
+}
+
+impl EphemeralData {
+    /// The first findings that were written after a time, in ms since 1970. Blocks.
+    pub(crate) fn find(folders: &[WritableFolder], since_ms: u64) -> Vec<Self> {
+        WrittenFiles::search(folders, since_ms).data
     }
 
     /// It is opened without following links, so that a program can't have a file of the host named.
@@ -94,6 +146,18 @@ impl EphemeralData {
         (!header.is_empty()).then(|| Self { kind: "files in", path: path[..end].to_owned() })
     }
 
+    /// The folder of a picture or a document, unless that is the top one.
+    fn of_media(file: &Path) -> Option<Self> {
+        let ending = file.extension()?.to_str()?.to_lowercase();
+        let folder = file
+            .parent()?
+            .to_str()
+            .filter(|folder| folder.len() > 1 && !folder.contains(char::is_control))?;
+        MEDIA_ENDINGS
+            .contains(&ending.as_str())
+            .then(|| Self { kind: "files in", path: format!("{folder}/") })
+    }
+
     pub(crate) fn in_place_of_link(path: &str) -> Self {
         Self { kind: "a folder over the link to its volume, and keeps", path: path.to_owned() }
     }
@@ -102,10 +166,8 @@ impl EphemeralData {
         path.as_ref().starts_with(&self.path)
     }
 
-    /// The paths that a copy needs: a SQLite database may have a log or a journal.
-    pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
-        let endings: &[&str] = if self.kind == SQLITE { &["", "-wal", "-journal"] } else { &[""] };
-        endings.iter().map(|ending| format!("{}{ending}", self.path))
+    pub(crate) fn paths(&self) -> Vec<String> {
+        with_journals(&self.path, self.kind == SQLITE)
     }
 
     pub(crate) fn warning(&self) -> String {
@@ -128,12 +190,33 @@ mod tests {
     }
 
     #[test]
+    fn a_picture_counts_in_any_folder_once_the_program_has_started() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("avatars"))
+            .and_then(|()| fs::write(root.path().join("avatars/a.JPG"), "a"))
+            .unwrap();
+        assert_eq!(find(root.path(), "", 0), ["avatars/"]);
+        assert!(find(root.path(), "", atoll_process::clock::unix_ms() - 1_000).is_empty());
+    }
+
+    #[test]
+    fn a_new_file_counts_whatever_time_it_is_given() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("old.db"), SQLITE_HEADERS[0]).unwrap();
+        fs::File::open(root.path().join("old.db")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        let folders = [WritableFolder { source: root.path().to_owned(), target: PathBuf::new() }];
+        assert_eq!(find(root.path(), "", 1_000), ["old.db"]);
+        assert!(crate::disk::writable::measure(&folders, "old.db".as_ref()).unwrap().modified_ms > 1_000);
+    }
+
+    #[test]
     fn only_new_databases_and_uploads_count() {
         for (path, content, expected) in [
             ("db/data", SQLITE_HEADERS[0], Some("db/data")),
             ("app.db-wal", b"\x37\x7f\x06\x82", Some("app.db")),
             ("media/2027/a.png", b"a", Some("media/")),
             ("public/uploads/a", b"a", Some("public/uploads/")),
+            ("app/static/uploads/a", b"a", Some("app/static/uploads/")),
             ("uploads/.keep", b"", None),
             ("var/lib/redis/dump.rdb", b"REDIS0011", Some("var/lib/redis/")),
             ("app.log", b"a", None),

@@ -7,8 +7,10 @@ mod expiry;
 
 pub(crate) use expiry::RETENTION_MS;
 
+use super::ephemeral_data::with_journals;
 use super::writable::{WritableFolder, measure};
 use super::{DiskPressure, DiskSpace};
+use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
 use atoll_model::{ClusterName, InstanceId, ObjectId};
 use atoll_process::Metrics;
@@ -25,6 +27,8 @@ use std::time::Duration;
 const FOLDER: &str = "retained";
 /// Maximum size of a run's files that no volume waits for: the next start waits for their copy.
 const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
+/// Maximum size of a run's other files together.
+const OTHER_BYTES_MAX: u64 = 64 << 20;
 /// The age from which an archive without a description counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -36,7 +40,7 @@ pub(crate) struct RetainedArchive {
     pub instance: InstanceId,
     pub ended_ms: u64,
     pub bytes: u64,
-    /// As the program has seen them.
+    /// As the program has seen them. Its other files are not listed.
     pub paths: Vec<String>,
     /// The paths that a volume has got.
     pub adopted_paths: Vec<String>,
@@ -52,6 +56,8 @@ pub(crate) struct RetentionRequest {
     /// The paths of the volumes that its successor adds.
     pub claimed_paths: Vec<String>,
     pub data_paths: Vec<String>,
+    /// Files that don't look like data. They are kept without a word, as far as they are small.
+    pub other_files: Vec<String>,
 }
 
 /// The archives of a host. Clones share them.
@@ -95,17 +101,36 @@ impl Retention {
                 Err(cause) => notes.push(format!("`{path}` is lost, and could not be retained: {cause}")),
             }
         }
-        if !paths.is_empty() {
+        let others = self.other_files(request, &paths, total);
+        if !paths.is_empty() || !others.is_empty() {
+            let is_silent = paths.is_empty();
             let names = paths.join("`, `");
-            notes.push(match self.write(&id, request, paths) {
+            let note = match self.write(&id, request, paths, &others) {
                 Ok(()) => format!("`{names}` is retained for three days: `atoll volumes download {id}`"),
                 Err(cause) => {
                     let _absent = fs::remove_file(self.file(&id, "tar"));
                     format!("`{names}` is lost, and could not be retained: {cause}")
                 }
-            });
+            };
+            notes.extend((!is_silent).then_some(note));
         }
         notes
+    }
+
+    /// The other files that fit beside `paths`, which take `bytes`.
+    fn other_files<'a>(&self, request: &'a RetentionRequest, paths: &[String], bytes: u64) -> Vec<&'a Path> {
+        let mut budget = OTHER_BYTES_MAX;
+        let files = request.other_files.iter().map(Path::new);
+        let files = files.filter(|file| !paths.iter().any(|kept| file.starts_with(kept)));
+        let files = Vec::from_iter(files.filter(|file| {
+            let rest = measure(&request.folders, file).ok().and_then(|usage| budget.checked_sub(usage.bytes));
+            rest.inspect(|rest| budget = *rest).is_some()
+        }));
+        if files.is_empty() || self.check_room(bytes + OTHER_BYTES_MAX - budget).is_err() {
+            Vec::new()
+        } else {
+            files
+        }
     }
 
     fn admit(&self, bytes: u64, total: u64, limit: u64) -> io::Result<u64> {
@@ -126,9 +151,19 @@ impl Retention {
         Ok(())
     }
 
-    fn write(&self, id: &ObjectId, request: &RetentionRequest, paths: Vec<String>) -> io::Result<()> {
+    fn write(
+        &self,
+        id: &ObjectId,
+        request: &RetentionRequest,
+        paths: Vec<String>,
+        others: &[&Path],
+    ) -> io::Result<()> {
         let file = File::create(self.file(id, "tar"))?;
-        archive::pack(&request.folders, &Vec::from_iter(paths.iter().map(Path::new)), &file)?;
+        archive::pack(
+            &request.folders,
+            &Vec::from_iter(paths.iter().map(Path::new).chain(others.iter().copied())),
+            &file,
+        )?;
         file.sync_all()?;
         self.describe(&RetainedArchive {
             id: id.clone(),
@@ -152,8 +187,12 @@ impl Retention {
         else {
             return Ok(false);
         };
-        archive::unpack(self.open(&last.id)?, path.as_ref(), volume)?;
-        last.adopted_paths.push(path.to_owned());
+        let is_file = is_database_file(path);
+        let mut paths = with_journals(path, is_file);
+        paths.retain(|one| one == path || last.paths.contains(one));
+        let top = Path::new(path).parent().filter(|_| is_file).unwrap_or_else(|| path.as_ref());
+        archive::unpack(self.open(&last.id)?, &Vec::from_iter(paths.iter().map(Path::new)), top, volume)?;
+        last.adopted_paths.extend(paths);
         self.describe(&last).map(|()| true)
     }
 

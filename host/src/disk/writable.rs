@@ -2,7 +2,9 @@
 //!
 //! The files are a tenant's, and the host is root, so no link is ever followed.
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, readlinkat, statat};
+use rustix::fs::{
+    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatxFlags, StatxTimestamp, openat, readlinkat, statat, statx,
+};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -52,24 +54,33 @@ impl Entry<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     pub bytes: u64,
-    /// The last change of a regular file, ms since 1970.
+    /// The last change or creation of a regular file, ms since 1970.
     pub modified_ms: u64,
+    pub has_folder: bool,
 }
 
 pub(crate) fn measure(folders: &[WritableFolder], path: &Path) -> io::Result<Usage> {
     let mut usage = Usage::default();
     walk(folders, path, &mut |entry| {
         usage.bytes = usage.bytes.saturating_add(ENTRY_BYTES);
+        usage.has_folder |= entry.file_type() == FileType::Directory;
         if entry.file_type() == FileType::RegularFile {
             usage.bytes = usage.bytes.saturating_add(entry.stat.st_size.unsigned_abs());
-            let seconds = u64::try_from(entry.stat.st_mtime).unwrap_or(0);
-            let modified_ms =
-                seconds.saturating_mul(1_000).saturating_add(entry.stat.st_mtime_nsec / 1_000_000);
+            let times = StatxFlags::MTIME | StatxFlags::BTIME;
+            let facts = statx(entry.parent, entry.name, AtFlags::SYMLINK_NOFOLLOW, times)?;
+            let modified_ms = unix_ms(facts.stx_mtime).max(unix_ms(facts.stx_btime));
             usage.modified_ms = usage.modified_ms.max(modified_ms);
         }
         Ok(())
     })?;
     Ok(usage)
+}
+
+fn unix_ms(time: StatxTimestamp) -> u64 {
+    u64::try_from(time.tv_sec)
+        .unwrap_or(0)
+        .saturating_mul(1_000)
+        .saturating_add((time.tv_nsec / 1_000_000).into())
 }
 
 /// Visits a path and all below it, folders before their content. A path that does not exist has no entries.

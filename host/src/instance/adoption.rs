@@ -5,9 +5,11 @@
 
 use super::volumes::MountProgress;
 use super::{HostContext, Instance};
+use crate::disk::ephemeral_data::with_journals;
 use crate::disk::writable::measure;
 use crate::state::InstanceRecord;
 use crate::supervisor::State;
+use atoll_bundle::is_database_file;
 use atoll_bundle_replica::ProgressReporter;
 use atoll_model::size::format_size;
 use atoll_model::{InstanceId, Volume};
@@ -48,7 +50,7 @@ impl Instance {
         let paths = records.flat_map(|other| {
             other.spec.volumes.iter().filter_map(|volume| claimed_path(other, volume, &self.saved))
         });
-        paths.collect()
+        paths.flat_map(|path| with_journals(&path, is_database_file(&path))).collect()
     }
 }
 
@@ -89,9 +91,17 @@ impl Adoption {
             else {
                 continue;
             };
-            let usage = measure(&self.context.writable_folders(&previous), path.as_ref())?;
-            if usage.modified_ms < since_ms {
+            let (folders, is_file) = (self.context.writable_folders(&previous), is_database_file(&path));
+            let usage = measure(&folders, path.as_ref())?;
+            let is_written =
+                |path: &String| measure(&folders, path.as_ref()).is_ok_and(|one| one.modified_ms >= since_ms);
+            if usage.modified_ms < since_ms && !with_journals(&path, is_file)[1..].iter().any(is_written) {
                 continue;
+            }
+            if usage.has_folder == is_file {
+                return Err(io::Error::other(format!(
+                    "`{path}` must be a folder, or outside a container a file that ends in .db, .sqlite or .sqlite3"
+                )));
             }
             if volume.size_bytes.is_some_and(|size| size < usage.bytes) {
                 return Err(io::Error::other(format!(

@@ -1,7 +1,7 @@
 //! Looks again and again for data that a program keeps outside its volumes, and retains that when the program ends.
 
 use super::Instance;
-use crate::disk::ephemeral_data::EphemeralData;
+use crate::disk::ephemeral_data::{EphemeralData, WrittenFiles};
 use crate::disk::retention::{Retention, RetentionRequest};
 use crate::disk::writable::measure;
 use std::time::Duration;
@@ -13,8 +13,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The longest pause is at least this many times as long as a search.
 const PAUSE_FACTOR: u32 = 2_000;
-/// An engine reports a start after the container has begun to write.
-const CONTAINER_START_MS: u64 = 10_000;
 /// Maximum findings that are reported: the instance's record is small.
 const REPORTED_MAX: usize = 4;
 
@@ -41,25 +39,24 @@ impl FinalSearch {
         data_paths.retain(|path| {
             measure(folders, path.as_ref()).is_ok_and(|usage| usage.modified_ms >= *started_ms)
         });
-        self.found.extend(EphemeralData::find(&self.request.folders, self.request.started_ms));
+        let files = WrittenFiles::search(&self.request.folders, self.request.started_ms);
+        self.found.extend(files.data);
+        self.request.other_files = files.others;
         self.request.data_paths.extend(self.found.iter().flat_map(EphemeralData::paths));
         self.retention.retain(&self.request)
     }
 }
 
 impl Instance {
-    /// `start_ms` is the time of the program's start.
+    /// `start_ms` is the time before the program's start. An adopted program keeps the one that was saved.
     pub(super) fn watch_data(&mut self, start_ms: u64) {
         self.inputs.data = DataWatch::default();
-        let since_ms = match () {
-            () if self.saved.is_job || self.program.process.is_none() => return,
-            () if self.has_image() => start_ms.saturating_sub(CONTAINER_START_MS),
-            () if self.saved.spec.bundle.is_some() => start_ms,
-            // A folder of the host's own stays.
-            () => return,
-        };
-        self.saved.files_since_ms.get_or_insert(since_ms);
-        self.search_data();
+        // A folder of the host's own stays.
+        let loses_files = self.has_image() || self.saved.spec.bundle.is_some();
+        if loses_files && !self.saved.is_job && self.program.process.is_some() {
+            self.saved.files_since_ms.get_or_insert(start_ms);
+            self.search_data();
+        }
     }
 
     /// Looks at once when the instance begins to drain, so that its deploy hears of the latest writes.
@@ -108,6 +105,7 @@ impl Instance {
             claimed_paths: self.claimed_paths(),
             // An image declares these as `VOLUME`, whatever their files look like.
             data_paths: self.saved.ephemeral_paths.clone(),
+            other_files: Vec::new(),
         };
         let found = std::mem::take(&mut self.inputs.data).found;
         Some(FinalSearch { retention: self.context.storage.retention.clone(), request, found })

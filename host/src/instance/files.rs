@@ -225,7 +225,7 @@ impl Instance {
                 Some(prepared) => Some(prepared.adopt_volumes(&say, mounting.as_ref()).await?),
                 None => None,
             };
-            mount_points.prepare().await?;
+            let disk_warning = mount_points.prepare().await?.or(disk_warning);
             let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);
             Ok(Some(Preparation { lock, container, volume_warning, disk_warning }))
         };

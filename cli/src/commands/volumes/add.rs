@@ -11,12 +11,27 @@ use atoll_model::{ServiceName, Volume, VolumeName};
 use atoll_os::text;
 
 pub(super) async fn run(args: VolumeAddArgs, global: &Global) -> Outcome {
-    let manifest = parse_manifest(&args.file)?;
+    let manifest = parse_manifest(&args.file).map_err(|failure| {
+        match args.file.exists() && args.file.extension().is_some_and(|end| end == "toml") {
+            true => failure,
+            false => failure.fix(
+                "name the app's manifest with -f; in a Compose file, add the folder to `volumes`, and deploy",
+            ),
+        }
+    })?;
     let service = chosen_service(&manifest, args.service)?;
     let path = args.path.trim_start_matches("./").trim_end_matches('/');
     let volumes = &manifest.services[&service].volumes;
     // A failed deploy is repeated with the same command.
     if volumes.iter().all(|volume| volume.path.as_deref() != Some(path)) {
+        if let Some(file) =
+            atoll_bundle::code_files(&manifest.folder.join(path)).first().filter(|_| !path.starts_with('/'))
+        {
+            let why =
+                format!("a volume at {path} would keep deploys from changing {path}/{}", file.display());
+            return Err(unchanged(&manifest, &out::harmless(&why))
+                .fix("name a folder without code, or the file of a SQLite database"));
+        }
         let name = args.name.or_else(|| name_for(path, volumes));
         let name = name
             .ok_or_else(|| unchanged(&manifest, "the volume needs a name").fix("choose one with --name"))?;

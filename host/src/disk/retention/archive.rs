@@ -1,5 +1,6 @@
 //! Packs a program's files into a tar archive, and unpacks a folder of that into a volume. All functions block.
 
+use crate::container::id_in_container;
 use crate::disk::writable::{Entry, WritableFolder, walk};
 use atoll_bundle::remove_tree;
 use rustix::fs::{FileType, fgetxattr, syncfs};
@@ -11,7 +12,7 @@ use tar::{Archive, Builder, EntryType, Header};
 /// Marks a file of an overlay whose content is still the image's, and not in this layer.
 const METADATA_ONLY: &str = "trusted.overlay.metacopy";
 
-/// Entries have their paths as the program sees them, without a leading slash.
+/// Entries have their owners and paths as the program sees them, without a leading slash.
 pub(super) fn pack(folders: &[WritableFolder], paths: &[&Path], file: &File) -> io::Result<()> {
     let mut builder = Builder::new(BufWriter::new(file));
     for path in paths {
@@ -22,8 +23,8 @@ pub(super) fn pack(folders: &[WritableFolder], paths: &[&Path], file: &File) -> 
 
 fn append(builder: &mut Builder<impl Write>, entry: &Entry<'_>) -> io::Result<()> {
     let (mut header, stat, path) = (Header::new_gnu(), entry.stat, relative(entry.path));
-    header.set_uid(stat.st_uid.into());
-    header.set_gid(stat.st_gid.into());
+    header.set_uid(id_in_container(stat.st_uid).into());
+    header.set_gid(id_in_container(stat.st_gid).into());
     header.set_mtime(stat.st_mtime.try_into().unwrap_or(0));
     header.set_mode(stat.st_mode & 0o777);
     header.set_size(0);
@@ -53,17 +54,20 @@ fn append(builder: &mut Builder<impl Write>, entry: &Entry<'_>) -> io::Result<()
     }
 }
 
-/// Writes the entries below `path` over those of a volume that no program uses. It can be repeated after a failure.
-pub(super) fn unpack(file: File, path: &Path, volume: &Path) -> io::Result<()> {
+/// Writes the entries at `paths` over those of a volume that no program uses, and that stands for the folder `top`. It
+/// can be repeated after a failure.
+pub(super) fn unpack(file: File, paths: &[&Path], top: &Path, volume: &Path) -> io::Result<()> {
     let mut archive = Archive::new(BufReader::new(file));
     archive.set_preserve_ownerships(rustix::process::geteuid().is_root());
     for entry in archive.entries()? {
         let mut entry = entry?;
-        let Ok(below) = entry.path()?.strip_prefix(relative(path)).map(Path::to_owned) else { continue };
+        let path = entry.path()?.into_owned();
+        let is_wanted = paths.iter().any(|wanted| path.starts_with(relative(wanted)));
+        let Some(below) = path.strip_prefix(relative(top)).ok().filter(|_| is_wanted) else { continue };
         match (entry.header().entry_type().is_dir(), below.parent()) {
-            (true, _) => make_folders(volume, &below)?,
+            (true, _) => make_folders(volume, below)?,
             (false, Some(parent)) => {
-                make_folders(volume, parent).and_then(|()| remove(&volume.join(&below)))?
+                make_folders(volume, parent).and_then(|()| remove(&volume.join(below)))?
             }
             (false, None) => continue,
         }
@@ -122,7 +126,7 @@ mod tests {
         pack(&folders, &paths, &File::create(at("tar")).unwrap()).unwrap();
         assert!(!String::from_utf8_lossy(&fs::read(at("tar")).unwrap()).contains("secret"));
         for _ in 0..2 {
-            unpack(File::open(at("tar")).unwrap(), paths[0], &at("volume")).unwrap();
+            unpack(File::open(at("tar")).unwrap(), &paths[..1], paths[0], &at("volume")).unwrap();
         }
         assert_eq!(fs::read_to_string(at("volume/a/one")).unwrap(), "layer/app/data/a/one");
         assert_eq!(fs::read_to_string(at("volume/b/two")).unwrap(), "anonymous/two");

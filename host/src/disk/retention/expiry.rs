@@ -22,7 +22,9 @@ pub(super) fn select(mut kept: Vec<RetainedArchive>, bytes_max: u64, now_ms: u64
     for (cluster, mut archives) in services {
         let newest = archives.pop();
         // The smallest go first, so that the empty databases of a crash loop don't push out the one with the data.
-        archives.sort_by_key(|archive| (std::cmp::Reverse(archive.bytes), archive.ended_ms));
+        archives.sort_by_key(|archive| {
+            (archive.paths.is_empty(), std::cmp::Reverse(archive.bytes), archive.ended_ms)
+        });
         removed.extend(archives.drain(archives.len().min(OF_SERVICE_MAX - 1)..));
         orgs.entry(cluster.org).or_default().extend(archives.into_iter().chain(newest));
     }

@@ -136,13 +136,12 @@ const CASES: [Case; 19] = [
         assert_eq!(runtime.sh("web", "cd $VOLUME_DATA; busybox cat row dump"), "first\n127.0.0.1");
     }),
     ("retained data", |runtime| {
-        runtime.sh("client", "busybox mkdir uploads; echo a-picture >uploads/one");
+        runtime.sh("client", "busybox mkdir uploads; echo a-picture >uploads/one; echo a-post >posts.json");
         let _done = runtime.atoll(&["restart", "probe/client"]).expect_code(0);
         let list = runtime.atoll(&["volumes", "retained", "probe", "-o", "json"]).json();
         let id = list["archives"][0]["id"].as_str().unwrap();
-        assert!(
-            runtime.atoll(&["volumes", "download", id, "-", "--app", "probe"]).stdout.contains("a-picture")
-        );
+        let archive = runtime.atoll(&["volumes", "download", id, "-", "--app", "probe"]).stdout;
+        assert!(archive.contains("a-picture") && archive.contains("a-post"));
     }),
     ("limits", |runtime| {
         let output = runtime.atoll(&["run", "probe/client", "--", "./probe", "allocate"]);

@@ -93,6 +93,37 @@ fn files_outlast_a_volume_that_is_too_small_and_a_revision_that_fails() {
 }
 
 #[test]
+fn a_database_beside_code_gets_a_volume_of_its_own() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
+    let manifest = MANIFEST.replace("files = ['serve.py']", "files = ['serve.py', 'data/']");
+    let folder = platform.manifest("notes", &manifest);
+    fs::create_dir(folder.join("data")).unwrap();
+    fs::write(folder.join("data/models.py"), "1").unwrap();
+    fs::write(folder.join("serve.py"), SERVER).unwrap();
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments);
+    let write = || platform.curl(&platform.edges()[0], "notes", "/").run().text();
+    let _deployed = atoll(&["deploy"]).expect_code(0);
+    assert_eq!(write(), "1");
+    assert!(atoll(&["volumes", "add", "data"]).expect_code(2).stderr.contains("data/models.py"));
+    let _written = atoll(&["exec", "web", "--", "sh", "-c", "echo a >state.json"]).expect_code(0);
+    assert!(atoll(&["volumes", "add", "state.json"]).expect_code(3).stderr.contains("must be a folder"));
+
+    fs::write(folder.join("atoll.toml"), &manifest).unwrap();
+    let added = atoll(&["volumes", "add", "data/notes.db"]).expect_code(0).stderr;
+    assert!(!added.contains("goes on without"), "{added}");
+    assert_eq!(write(), "2");
+    let _restarted = atoll(&["restart"]).expect_code(0);
+    assert_eq!(write(), "3");
+
+    fs::write(folder.join("atoll.toml"), manifest + "volume = [{ name = 'notes-db', path = 'data' }]")
+        .unwrap();
+    let deployed = atoll(&["deploy", "--leave-data"]).expect_code(0).stderr;
+    assert!(deployed.contains("`data/models.py` has no effect"), "{deployed}");
+    assert_eq!(write(), "4");
+}
+
+#[test]
 #[ignore = "builds the stock images: tests/schedule has its tier"]
 fn postgresql_gets_its_volume_later() {
     require!("basics", "root", "containers", "busybox");
