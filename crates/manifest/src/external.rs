@@ -26,6 +26,7 @@ const OF_PROGRAMS: &[&str] = &[
     "build",
     "files",
     "port",
+    "port_variable",
     "env",
     "calls",
     "proxy_env",
