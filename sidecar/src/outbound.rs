@@ -50,6 +50,7 @@ impl Outbound {
             egress: RefCell::new(Rc::new(Egress::of(&own, &SidecarState::default()))),
             own,
             address: OnceCell::new(),
+            aliases: RefCell::default(),
             admissions: Admissions::new(requests_max),
             metrics,
             telemetry,
@@ -66,6 +67,10 @@ impl Outbound {
         self.caller.mesh.update(state);
         if let Ok(address) = crate::state::mesh_address(state).to_string().parse() {
             self.caller.address.get_or_init(|| address);
+        }
+        // While the host knows no policy, the last names still hold.
+        if let Some(policy) = &state.policy {
+            self.caller.aliases.borrow_mut().clone_from(&policy.aliases);
         }
         let egress = Egress::of(&self.caller.own, state);
         if !self.caller.egress.borrow().is_same(&egress) {

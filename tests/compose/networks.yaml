@@ -1,16 +1,14 @@
 # differs: web to-hidden | whatever their networks
-# differs: web to-nickname | a service has one name
-# differs: web to-chosen | a service has one name
 services:
   web:
     build: .
     ports: ["8000"]
-    environment: { PEERS: to-api to-quiet to-nickname to-chosen to-hidden to-absent }
+    environment: { PEERS: to-api to-quiet to-nickname to-chosen to-hidden to-absent to-old_name to-api.local }
   api:
     build: .
     expose: [8000]
     hostname: chosen
-    networks: { default: { aliases: [nickname] }, back: }
+    networks: { default: { aliases: [nickname, old_name, api.local] }, back: }
     environment: { PEERS: to-web to-api to-hidden }
   quiet:
     build: .

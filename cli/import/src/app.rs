@@ -6,6 +6,7 @@ use crate::tree::LocatedText;
 use crate::{SecretValues, folder};
 use atoll_manifest::Build;
 use atoll_model::{RegionName, Resources};
+use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
 pub(crate) struct App {
@@ -126,6 +127,7 @@ pub(crate) struct ContainerSettings {
     pub(crate) user: Option<String>,
     pub(crate) working_dir: Option<String>,
     pub(crate) hostname: Option<String>,
+    pub(crate) aliases: BTreeSet<String>,
     pub(crate) omits_port_variable: bool,
     pub(crate) stop_signal: Option<String>,
     pub(crate) read_only: bool,
@@ -209,7 +211,7 @@ pub(crate) struct Service {
     pub(crate) schedule: Option<&'static str>,
     pub(crate) stop_timeout_ms: Option<u64>,
     /// See [`atoll_model::ServiceSpec::compose_inputs`].
-    pub(crate) compose_inputs: std::collections::BTreeSet<String>,
+    pub(crate) compose_inputs: BTreeSet<String>,
     /// The other services whose release commands stand for Compose services that it awaits.
     pub(crate) awaits: Vec<String>,
     pub(crate) restart: atoll_model::RestartPolicy,

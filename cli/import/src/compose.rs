@@ -4,6 +4,7 @@
 //! their secrets, and the order in which they start.
 
 mod addresses;
+mod aliases;
 mod build;
 mod clients;
 mod commands;

@@ -10,7 +10,7 @@ use atoll_model::names::ServiceName;
 use atoll_model::protocol::Protocol;
 use atoll_model::spec::ServiceSpec;
 use atoll_model::spelling::nearest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Parses `calls`.
@@ -61,6 +61,12 @@ pub(super) fn read_siblings(
         names.push(name);
     }
     names
+}
+
+/// Parses `aliases`. DNS ignores case.
+pub(super) fn read_aliases(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeSet<String> {
+    let names = table.list::<String>("aliases", atoll_model::aliases::ALIASES_MAX, problems);
+    names.into_iter().map(|(name, _)| name.to_ascii_lowercase()).collect()
 }
 
 /// Parses every `[[allow]]` and adds it to the service that it opens.

@@ -183,6 +183,7 @@ pub(super) fn read(
             .boolean("network_identity", problems)
             .unwrap_or_else(|| defaults.version >= 2 && !external::is_external(table)),
         hostname: table.string("hostname", problems).map(|(name, _)| name),
+        aliases: mesh::read_aliases(table, problems),
         protocol: if port { protocol? } else { Protocol::None },
         port: fixed_port,
         ports: ports::read(table, problems),

@@ -34,6 +34,7 @@ macro_rules! string_schema {
     };
 }
 
+pub mod aliases;
 pub mod app;
 pub mod backup;
 pub mod balance;

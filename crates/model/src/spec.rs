@@ -243,6 +243,9 @@ pub struct ServiceSpec {
     /// The hostname of its instances. Default: the service's name if it has volumes, or else the instance's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
+    /// Further names by which the app's instances and jobs resolve it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub aliases: BTreeSet<String>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -488,6 +491,10 @@ impl ServiceSpec {
                 "expected up to 63 letters, digits, `-`, `_` and `.`, such as \"broker\"".to_owned(),
             ));
         }
+        for alias in &self.aliases {
+            let fault = crate::aliases::fault(alias);
+            faults.extend(fault.map(|why| ("aliases", format!("`{}`: {why}", alias.escape_debug()))));
+        }
         if let Some(stop_signal) = self.stop_signal.clone().filter(|_| self.image.is_none()) {
             faults.extend(
                 ContainerSpec { stop_signal: Some(stop_signal), ..ContainerSpec::default() }.faults(),
@@ -562,6 +569,11 @@ impl ServiceSpec {
                 "it needs `network_identity`, which `manifest = 2` turns on",
             ),
             ("hostname", is_job && self.hostname.is_some(), job),
+            (
+                "aliases",
+                !self.aliases.is_empty() && (is_job || self.site.is_some()),
+                "other services can't call a cron job or a static site by name",
+            ),
             ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
             (
                 "stop_signal",

@@ -2889,6 +2889,8 @@ export type ServiceName = string;
 
 /** The content of a revision: everything that a host needs to run an instance, and control to place it. */
 export type ServiceSpec = {
+  /** Further names by which the app's instances and jobs resolve it. */
+  aliases?: string[];
   /** The callers that it accepts. A change replaces no instance, since this is not part of what runs. */
   allow?: AllowRule[];
   /** What the main port speaks, if `protocol` is `tcp`. */

@@ -19,6 +19,7 @@ use egress::Egress;
 use http::header::{HOST, HeaderMap};
 use http::{Method, Response, StatusCode};
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 use tracing::warn;
@@ -31,6 +32,8 @@ pub(crate) struct Caller {
     pub(crate) own: ClusterName,
     /// The value of [`headers::CALLER_ADDRESS`].
     pub(crate) address: OnceCell<http::HeaderValue>,
+    /// The service of each alias in the instance's app.
+    pub(crate) aliases: RefCell<BTreeMap<String, String>>,
     /// Limits concurrent calls, and with them the memory of their bodies.
     pub(crate) admissions: Admissions,
     pub(crate) metrics: ProxyMetrics,
@@ -87,9 +90,25 @@ impl Caller {
         }
     }
 
+    /// The service that a host is an alias of, also with the search domain after it.
+    pub(crate) fn alias_target(&self, host: &str) -> Option<MeshName> {
+        let aliases = self.aliases.borrow();
+        if aliases.is_empty() {
+            return None;
+        }
+        let (host, domain) = (host.to_ascii_lowercase(), format!(".{}.internal", self.own.app));
+        let host = host.strip_suffix('.').unwrap_or(&host);
+        // With dots before the search domain, it is the name of a region or an instance.
+        let bare = host.strip_suffix(&domain).filter(|bare| !bare.contains('.'));
+        MeshName::sibling(aliases.get(bare.unwrap_or(host))?, &self.own)
+    }
+
     /// The mesh name that the instance means by a host, if any. Clouds have names under `.internal` too, so `egress`
     /// can claim all but `SERVICE.APP.internal`.
     pub(crate) fn mesh_name(&self, host: &str) -> Option<MeshName> {
+        if let Some(name) = self.alias_target(host) {
+            return Some(name);
+        }
         let (egress, full) = (self.egress.borrow(), MeshName::parse(host, &self.own));
         match full {
             Some(MeshName { selector: None, .. }) => full,

@@ -110,7 +110,8 @@ impl XdsServer {
     /// Reads `api` or `api.shop.internal`, perhaps with a port. Both are of the instance's own organization.
     fn mesh_name(&self, name: &str) -> Option<MeshName> {
         let (host, own) = (name.split(':').next()?, &self.caller.own);
-        MeshName::parse(host, own).or_else(|| MeshName::sibling(host, own))
+        let name = self.caller.alias_target(host).or_else(|| MeshName::parse(host, own));
+        name.or_else(|| MeshName::sibling(host, own))
     }
 
     /// The names that a wildcard subscription gets.

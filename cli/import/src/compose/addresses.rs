@@ -1,19 +1,18 @@
 //! Finds where services name each other, and from that, which of them listen and on which ports.
 //!
-//! Under Compose, each container can be reached on any port, by several names. Here a service has one name. Its
-//! main port, if the file shows one, only decides when it is ready.
+//! Under Compose, each container can be reached on any port, and so it is here. A service's main port, if the file
+//! shows one, only decides when it is ready.
 
-use super::host_references::{HostName, find};
 use super::ports::{self, Port};
-use super::{Draft, order};
+use super::{Draft, aliases, host_references, order};
 use crate::app::{Check, Probe, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::LocatedText;
 
 pub(super) fn settle(drafts: &mut [Draft], notes: &mut Notes) {
-    for at in 0..drafts.len() {
-        for host in hosts(drafts, at) {
-            follow(drafts, at, &host, notes);
+    for (at, hosts) in aliases::settle(drafts, notes).into_iter().enumerate() {
+        for host in hosts {
+            follow(drafts, at, &host);
         }
         let is_awaited = is_awaited(drafts, at);
         listen(&mut drafts[at], is_awaited, notes);
@@ -63,54 +62,15 @@ fn is_awaited(drafts: &[Draft], at: usize) -> bool {
     })
 }
 
-/// All names of a service, with the aliases that `links` give it.
-fn hosts(drafts: &[Draft], at: usize) -> Vec<LocatedText> {
-    let links = drafts.iter().flat_map(|draft| &draft.dependencies);
-    let links =
-        links.filter(|link| link.name == drafts[at].name_in_source()).filter_map(|link| link.alias.clone());
-    let mut all: Vec<LocatedText> = Vec::new();
-    for host in drafts[at].hosts.iter().cloned().chain(links) {
-        let is_taken = !all.is_empty() && drafts.iter().any(|draft| draft.name_in_source() == host.text);
-        if !host.text.is_empty() && !is_taken && all.iter().all(|known| known.text != host.text) {
-            all.push(host);
-        }
-    }
-    all
-}
-
-/// Finds the uses of one name of a service, takes their ports, and writes the service's own name there.
-fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText, notes: &mut Notes) {
-    let (name, key) = (drafts[at].service.name.clone(), drafts[at].key.clone());
-    let (is_alias, mut found) = (name != host.text, Vec::new());
-    for (index, draft) in drafts.iter_mut().enumerate() {
-        let host_name = HostName { text: &host.text, replacement: &name, is_own: index == at };
-        let own = host_name.replace_in(draft, notes);
-        let mut mounted = find(&draft.mounted_text, &host.text);
-        mounted.retain(|address| host_name.is_call(address));
-        if is_alias && !mounted.is_empty() {
-            let what = format!(
-                "a file that `{}` mounts names the host `{}`: write `{name}` there",
-                draft.service.name, host.text
-            );
-            notes.todo(host.line, &key, what);
-        }
-        draft.callees.extend((!own.is_empty() || !mounted.is_empty()).then_some(at));
-        found.extend(own.into_iter().chain(mounted).filter(|_| index != at));
-    }
-    // A name with dots is for browsers, and nobody calls the only service.
-    if is_alias && !host.text.contains('.') && (drafts.len() > 1 || drafts[at].name_in_source() == host.text)
-    {
-        let what = "a service has one name, of a-z, 0-9 and dashes: programs that have another one built in can't \
-                    resolve that";
-        notes.lost(host.line, &key, what);
+/// Takes the ports at which other services call one by a name.
+fn follow(drafts: &mut [Draft], at: usize, host: &LocatedText) {
+    let mut found = Vec::new();
+    for (_, draft) in drafts.iter_mut().enumerate().filter(|(index, _)| *index != at) {
+        let calls = host_references::calls(draft, &host.text);
+        draft.callees.extend((!calls.is_empty()).then_some(at));
+        found.extend(calls);
     }
     let draft = &mut drafts[at];
-    if is_alias && !found.is_empty() && draft.service.settings.hostname.as_ref() == Some(&host.text) {
-        let what = format!(
-            "other services reach it as `{name}`, and can't resolve this: a cluster that goes by hostnames needs the same name for both"
-        );
-        notes.lost(host.line, &draft.key_of("hostname"), what);
-    }
     draft.gets_http |= found.iter().any(|address| address.is_http);
     draft.ports.extend(found.iter().filter_map(|address| Some(Port::unpublished(host.line, address.port?))));
 }

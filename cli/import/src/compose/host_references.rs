@@ -1,10 +1,8 @@
-//! Finds a service's name where a variable or a command uses it as a host, and replaces an alias there.
-//!
-//! The same word may be a database, a bucket or a public domain, so each replacement and each doubt gets a note.
+//! Finds a service's name where a variable or a command uses it as a host. That shows the service's ports,
+//! and who calls it.
 
 use super::{Draft, images};
 use crate::app::{Probe, Setting, Variable};
-use crate::notes::Notes;
 use std::ops::Range;
 
 /// The texts before a host that is no part of a URL.
@@ -28,25 +26,14 @@ const WEB_SCHEMES: [&str; 4] = ["http", "https", "ws", "wss"];
 /// A host's name in a text.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Address {
-    name: Range<usize>,
     pub port: Option<u16>,
     pub is_http: bool,
     /// Whether it has a port or a scheme that is not for browsers.
     is_internal: bool,
 }
 
-/// One of a service's names, as a service uses it.
-#[derive(Clone, Copy)]
-pub(super) struct HostName<'a> {
-    pub text: &'a str,
-    /// The name that resolves here.
-    pub replacement: &'a str,
-    /// Whether the service names itself.
-    pub is_own: bool,
-}
-
 /// The evidence around a text that it is a host.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Context {
     is_host: bool,
     /// Whether commas or spaces may separate several hosts in it.
@@ -54,85 +41,39 @@ struct Context {
     port: Option<u16>,
 }
 
-impl HostName<'_> {
-    /// Whether an address stands for the service. An alias with dots is often its public domain, for links and mail.
-    pub(super) fn is_call(self, address: &Address) -> bool {
-        !self.text.contains('.') || (address.is_internal && !self.is_own)
+/// The addresses with a host in the variables, commands, checks and mounted files of a service.
+pub(super) fn calls(draft: &Draft, host: &str) -> Vec<Address> {
+    let (env, mut all) = (&draft.service.env, find(&draft.mounted_text, host, Context::default()));
+    for variable in env {
+        let Setting::Text(text) = &variable.value else { continue };
+        let upper = variable.name.to_uppercase();
+        if upper.rsplit('_').next().is_some_and(|word| OTHER_VARIABLES.contains(&word))
+            && !text.contains("://")
+        {
+            continue;
+        }
+        let is_list =
+            LIST_VARIABLES.into_iter().any(|kind| upper.contains(kind)) && !upper.contains("ALLOWED");
+        let kind = HOST_VARIABLES.into_iter().find(|kind| upper.contains(kind));
+        // `DB_HOST` goes with `DB_PORT`.
+        let port = kind.and_then(|kind| port_in(env, &upper.replace(kind, "PORT")));
+        all.extend(find(text, host, Context { is_host: kind.is_some() || is_list, is_list, port }));
     }
-
-    /// Replaces the name in the variables, commands and checks of a service. Returns the addresses that had it.
-    pub(super) fn replace_in(self, draft: &mut Draft, notes: &mut Notes) -> Vec<Address> {
-        let (env, mut all) = (draft.service.env.clone(), Vec::new());
-        for variable in &mut draft.service.env {
-            let Setting::Text(text) = &mut variable.value else { continue };
-            let upper = variable.name.to_uppercase();
-            if upper.rsplit('_').next().is_some_and(|word| OTHER_VARIABLES.contains(&word))
-                && !text.contains("://")
-            {
-                continue;
-            }
-            let is_list =
-                LIST_VARIABLES.into_iter().any(|kind| upper.contains(kind)) && !upper.contains("ALLOWED");
-            let kind = HOST_VARIABLES.into_iter().find(|kind| upper.contains(kind));
-            // `DB_HOST` goes with `DB_PORT`.
-            let port = kind.and_then(|kind| port_in(&env, &upper.replace(kind, "PORT")));
-            let context = Context { is_host: kind.is_some() || is_list, is_list, port };
-            all.extend(self.replace(text, context, (variable.line, &variable.name), notes));
+    let checks = draft.service.checks.iter();
+    let checks =
+        checks.filter_map(|check| if let Probe::Exec(words) = &check.probe { Some(words) } else { None });
+    for words in draft.entrypoint.iter().chain(&draft.command).chain(checks) {
+        let ports = words.iter().skip(1).map(|next| separate_port(next)).chain([None]);
+        let mut follows_option = false;
+        for (word, port) in words.iter().zip(ports) {
+            let context = Context { is_host: follows_option || port.is_some(), is_list: false, port };
+            all.extend(find(word, host, context));
+            follows_option = is_host_option(word);
         }
-        let (line, key) = (draft.service.line, draft.key_of("command"));
-        let checks = draft.service.checks.iter_mut();
-        let checks = checks
-            .filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
-        for words in draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks) {
-            let ports = Vec::from_iter(words.iter().skip(1).map(|next| separate_port(next)).chain([None]));
-            let mut follows_option = false;
-            for (word, port) in words.iter_mut().zip(ports) {
-                let context = Context { is_host: follows_option || port.is_some(), is_list: false, port };
-                all.extend(self.replace(word, context, (line, &key), notes));
-                follows_option = is_host_option(word);
-            }
-        }
-        all
     }
-
-    fn replace(
-        self,
-        text: &mut String,
-        Context { is_host, is_list, port }: Context,
-        (line, key): (usize, &str),
-        notes: &mut Notes,
-    ) -> Vec<Address> {
-        let Self { text: host, replacement, .. } = self;
-        let address = |name: Range<usize>| {
-            let is_alone = is_host && (text == host || (is_list && is_element(text, &name)));
-            match is_alone {
-                true => Some(Address { name, port, is_http: false, is_internal: is_internal(port) }),
-                false => address_at(text, name),
-            }
-        };
-        let (mut found, mut is_doubtful) = (Vec::new(), false);
-        for name in text.match_indices(host).map(|(at, _)| at..at + host.len()) {
-            match address(name.clone()) {
-                Some(address) if self.is_call(&address) => found.push(address),
-                other => is_doubtful |= other.is_some() || is_element(text, &name),
-            }
-        }
-        found.iter().rev().for_each(|address| text.replace_range(address.name.clone(), replacement));
-        if host != replacement && !found.is_empty() {
-            notes.lost(
-                line,
-                key,
-                format!("the host `{host}` becomes `{replacement}`, the name of that service"),
-            );
-        }
-        if host != replacement && is_doubtful && !(self.is_own && host.contains('.')) {
-            let what = format!(
-                "`{host}` stays, and does not lead to the service: write `{replacement}` if you mean that"
-            );
-            notes.lost(line, key, what);
-        }
-        found
-    }
+    // A name with dots is often the service's public domain, for links and mail.
+    all.retain(|address| address.is_internal || !host.contains('.'));
+    all
 }
 
 /// Whether a part of a text stands by itself, as in a list or a script.
@@ -170,8 +111,13 @@ fn is_internal(port: Option<u16>) -> bool {
 }
 
 /// Finds a name where it is a host: in a URL, before a port, or after an option for one.
-pub(super) fn find(text: &str, host: &str) -> Vec<Address> {
-    text.match_indices(host).filter_map(|(at, _)| address_at(text, at..at + host.len())).collect()
+fn find(text: &str, host: &str, Context { is_host, is_list, port }: Context) -> Vec<Address> {
+    let address = |name: Range<usize>| match is_host && (text == host || (is_list && is_element(text, &name)))
+    {
+        true => Some(Address { port, is_http: false, is_internal: is_internal(port) }),
+        false => address_at(text, name),
+    };
+    text.match_indices(host).filter_map(|(at, _)| address(at..at + host.len())).collect()
 }
 
 fn address_at(text: &str, name: Range<usize>) -> Option<Address> {
@@ -212,7 +158,7 @@ fn address_at(text: &str, name: Range<usize>) -> Option<Address> {
     let is_http = ["http://", "ws://"].into_iter().any(follows);
     let is_internal = is_internal(port) || scheme.is_some_and(|scheme| !WEB_SCHEMES.contains(&scheme));
     let port = port.or_else(|| (is_http && !after.starts_with(':')).then_some(80));
-    is_host.then_some(Address { name, port, is_http, is_internal })
+    is_host.then_some(Address { port, is_http, is_internal })
 }
 
 #[cfg(test)]
@@ -221,8 +167,12 @@ mod tests {
 
     #[test]
     fn a_name_is_found_only_where_it_is_a_host() {
-        let ports =
-            |text| find(text, "db").iter().map(|address| address.port.unwrap_or(0)).collect::<Vec<_>>();
+        let ports = |text| {
+            find(text, "db", Context::default())
+                .iter()
+                .map(|address| address.port.unwrap_or(0))
+                .collect::<Vec<_>>()
+        };
         for (text, found) in [
             ("db://db:1@db:5432/db", &[5432][..]),
             ("db:1,db:2", &[1, 2]),

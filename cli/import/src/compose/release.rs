@@ -158,6 +158,7 @@ fn keep_apart(job: &mut Draft, notes: &mut Notes) {
             "a one-off service gets a hostname of its own",
         );
     }
+    service.settings.aliases.clear();
     service.checks.clear();
     service.volumes.clear();
     service.further_ports.clear();

@@ -245,49 +245,37 @@ fn a_service_keeps_its_port_variable() {
 }
 
 #[test]
-fn an_alias_is_replaced_only_where_it_is_called_and_each_place_is_named() {
+fn every_name_of_a_service_becomes_an_alias_and_no_value_changes() {
     let text = "services:
   web:
     image: a
     hostname: shop.example.com
-    container_name: shop
-    environment: &env
+    container_name: Shop
+    links: ['my_db:database']
+    environment:
       URL: https://shop.example.com/oauth
-      SERVER_NAME: shop.example.com
-      MAIL: admin@shop.example.com
-      BUCKET: s3://shop/backups
-      DATABASE: shop
-  worker: { image: a, environment: { <<: *env, API: 'http://shop:8000', QUEUE: 'amqp://shop.example.com' } }
+      DB_HOST: my_db
+      OWNER: postgres:1000
+      API: http://Shop:8000
+  my_db: { image: b, container_name: postgres, networks: { default: { aliases: [pg.local, my-db] } } }
 ";
-    let (manifest, import) = deployed(text, &[]);
-    let (web, worker) = (&service(&manifest, "web").env, &service(&manifest, "worker").env);
-    assert!(
-        web.iter()
-            .all(|(name, value)| text.contains(&format!("{name}: {value}\n")) && worker[name] == *value)
-    );
-    assert_eq!((&*worker["API"], &*worker["QUEUE"]), ("http://web:8000", "amqp://web"));
-    let keys = |words: &str| {
-        Vec::from_iter(import.notes.iter().filter(|note| note.what.contains(words)).map(|note| note.keys()))
-    };
-    assert_eq!(keys("becomes `web`").len(), 2);
-    assert_eq!(keys("stays, and does not lead"), ["URL, SERVER_NAME", "DATABASE"]);
+    let (manifest, _) = deployed(text, &[]);
+    let (web, db) = (service(&manifest, "web"), service(&manifest, "my-db"));
+    assert!(web.env.iter().all(|(name, value)| text.contains(&format!("{name}: {value}\n"))));
+    assert_eq!(Vec::from_iter(&web.aliases), ["shop", "shop.example.com"]);
+    assert_eq!(Vec::from_iter(&db.aliases), ["database", "my_db", "pg.local", "postgres"]);
 }
 
 #[test]
-fn an_alias_is_replaced_in_the_settings_of_clusters() {
+fn an_alias_of_two_services_stops_a_deploy_if_it_is_called() {
     let text = "services:
-  one: { image: a, container_name: first, command: server --replica-announce-ip first }
-  two:
-    image: a
-    command: server --replicaof first 6379
-    environment: { SEED_HOSTS: 'first,two', AMQP_VHOST: first, KEY_PREFIX: 'first:2024', ORDER: 'first,last' }
+  one: { image: a, networks: { default: { aliases: [db] } } }
+  two: { image: a, networks: { default: { aliases: [db] } } }
 ";
     let (manifest, import) = deployed(text, &[]);
-    let two = service(&manifest, "two");
-    assert_eq!(service(&manifest, "one").container.args.clone().unwrap()[2], "one");
-    assert_eq!(Vec::from_iter(two.env.values()), ["first", "first:2024", "first,last", "one,two"]);
-    assert_eq!(two.container.args.clone().unwrap(), ["server", "--replicaof", "one", "6379"]);
-    assert!(import.notes.iter().any(|note| note.keys() == "ORDER" && note.what.contains("stays")));
+    assert!(service(&manifest, "two").aliases.is_empty() && to_do(&import).is_empty());
+    let (_, import) = deployed(&format!("{text}  web: {{ image: b, environment: {{ DB_HOST: db }} }}"), &[]);
+    assert!(import.notes.iter().any(|note| note.to_do && note.what.contains("`db` leads only to `one`")));
 }
 
 #[test]
@@ -305,7 +293,7 @@ fn services_listen_on_the_ports_that_others_use() {
     let web = service(&manifest, "web");
     assert_eq!(web.ports.values().map(|named| named.port).collect::<Vec<_>>(), [5678, 5679, 9229]);
     assert_eq!(web.checks[0].kind, CheckKind::Tcp, "a debugger's port does not decide its health");
-    assert_eq!(service(&manifest, "worker").env["MAIL_HOST"], "mail");
+    assert_eq!(service(&manifest, "worker").env["MAIL_HOST"], "smtp");
     let tcp = |port| (port, Protocol::Tcp);
     assert_eq!(
         ["api", "mail", "php", "game", "worker"].map(|name| port(&manifest, name)),

@@ -32,6 +32,9 @@ pub(super) fn keys(service: &Service, options: &Options<'_>) -> String {
             let _ = writeln!(text, "{key} = {}", quoted(value));
         }
     }
+    if !settings.aliases.is_empty() {
+        let _ = writeln!(text, "aliases = {}", list(&Vec::from_iter(settings.aliases.iter().cloned())));
+    }
     if settings.omits_port_variable {
         text += "port_variable = false\n";
     }

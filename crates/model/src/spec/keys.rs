@@ -447,6 +447,18 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "The hostname of its instances. It needs `network_identity`",
         restarts: fields!(hostname),
     }
+    "aliases" {
+        example: r#"aliases = ["my_db", "db.local"]"#,
+        default: "none",
+        text: "[Further names](../guides/traffic/private-networks.md#aliases) by which the app's services reach it",
+        adjusts: fields!(aliases),
+        needs: &[Requirement {
+            feature: Feature("service-aliases"),
+            scope: Scope::Hosts,
+            field: "aliases",
+            is_used: |spec| !spec.aliases.is_empty(),
+        }],
+    }
     "port_variable" {
         example: "port_variable = false",
         default: "`true`",

@@ -124,7 +124,11 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
 async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Option<Resolution> {
     let (caller, missing) = (&network.caller, Resolution::Empty(ResponseCode::NXDomain));
     let own = &caller.own;
-    if let Some(identity) = &network.identity {
+    // An alias or a hostname may be a public domain, whose other records mail servers and ACME clients need.
+    let is_public_record = name.contains('.')
+        && !name.ends_with(".internal")
+        && !matches!(kind, RecordType::A | RecordType::AAAA | RecordType::PTR);
+    if let Some(identity) = network.identity.as_ref().filter(|_| !is_public_record) {
         let resolution = match kind {
             RecordType::SRV => None,
             RecordType::PTR => identity.reverse_names(network, name).map(Resolution::Names),
@@ -135,7 +139,7 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
         }
     }
     let policy = caller.egress.borrow().name_policy(name);
-    if let Some(mesh_name) = caller.mesh_name(name) {
+    if let Some(mesh_name) = caller.mesh_name(name).filter(|_| !is_public_record) {
         let (host, name) = (name, mesh_name);
         let found = match kind {
             RecordType::SRV => {

@@ -92,7 +92,7 @@ fn a_compose_file_is_deployed_as_it_is() {
     let said = run("deploy").expect_code(0).stderr;
     assert!(said.contains("services.the_db.ulimits") && !said.contains("first-value"), "{said}");
     assert_eq!(said.matches("  building,").count(), 1, "{said}");
-    assert_eq!(served("/state"), "hello http://app:first-value@the-db:5432\nmigrated\nseeded\n");
+    assert_eq!(served("/state"), "hello http://app:first-value@the_db:5432\nmigrated\nseeded\n");
     assert_eq!(served("/motd"), "mounted");
     let stored = platform.atoll().run(&["revisions", "stack", "-o", "json"]).expect_code(0).stdout;
     assert!(!stored.contains("first-value"), "{stored}");
@@ -104,7 +104,7 @@ fn a_compose_file_is_deployed_as_it_is() {
     let _changed = run("deploy").expect_code(0);
     assert_eq!(
         served("/state"),
-        "hello http://app:second-value@the-db:5432\nmigrated\nmigrated\nseeded\nseeded\n"
+        "hello http://app:second-value@the_db:5432\nmigrated\nmigrated\nseeded\nseeded\n"
     );
     fs::remove_file(folder.join(".env")).unwrap();
     let said = run("deploy").expect_code(0).stderr;

@@ -58,6 +58,49 @@ port  = "admin"
 "#;
 
 #[test]
+fn aliases_resolve_in_instances_and_release_commands_and_change_without_a_restart() {
+    require!("basics", "root", "namespaces", "dig");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let manifest = |aliases: &str| {
+        let text = format!(
+            r#"manifest = 2
+app = "forge"
+
+[service.web]
+run             = ["sleep", "3600"]
+port            = false
+region          = "cdg"
+release_command = ["curl", "-fsS", "http://my_api:3000"]
+release_after   = ["api"]
+
+[service.api]
+run     = ["python3", "-m", "http.server", "3000"]
+port    = 3000
+region  = "was"
+aliases = [{aliases}]
+"#
+        );
+        platform.manifest("forge", &text)
+    };
+    platform.deploy(&manifest(r#""my_api", "Old", "api.example.com""#));
+
+    let atoll = platform.atoll();
+    let address = |name: &str| exec(&atoll, "forge", &["dig", "+short", "+search", name]);
+    let (expected, hostname) = (address("api"), exec(&atoll, "forge", &["hostname"]));
+    assert!(!expected.is_empty());
+    for alias in ["my_api", "OLD", "old.forge.internal", "api.example.com"] {
+        assert_eq!(address(alias), expected, "{alias}");
+        exec(&atoll, "forge", &["curl", "-fsS", &format!("http://{alias}:3000")]);
+    }
+
+    platform.deploy(&manifest(r#""my_api", "new""#));
+    assert_eq!((address("new.forge.internal"), address("old.forge.internal")), (expected, String::new()));
+    assert_eq!(exec(&atoll, "forge", &["hostname"]), hostname);
+    let refused = atoll.run_in(&manifest(r#""my_api", "web""#), &["deploy"]);
+    assert!(refused.stderr.contains("`web` already leads to `web`"), "{}", refused.stderr);
+}
+
+#[test]
 fn ports_regions_and_instances_have_names() {
     require!("basics", "root", "namespaces", "dig");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));

@@ -12,7 +12,7 @@ fn no_secret_is_in_the_manifest_or_a_note() {
     }
     let (manifest, import) = imported(STACK, BESIDE, None);
     let url = service(&manifest, "web").templates["DATABASE_URL"].to_string();
-    assert_eq!(url, "postgres://app:${secret:DB_PASSWORD}@shop-db/app");
+    assert_eq!(url, "postgres://app:${secret:DB_PASSWORD}@shop_db/app");
     assert!(has_note(&import, 9, "atoll secrets set DB_PASSWORD --app folder"), "{:#?}", import.notes);
     let line = r#"exec docker-entrypoint.sh --port 6380 --requirepass "$${SECRET_REDIS_URL_PASSWORD?}""#;
     assert_eq!(args(&manifest, "cache"), ["sh", "-c", line]);
@@ -165,7 +165,7 @@ fn a_variable_that_is_secret_once_is_secret_everywhere() {
   my_db: { image: b, environment: { ROOT_PASSWORD: '${PW}' } }";
     let (_, import) = deployed(text, &[(".env", "PW=hidden")]);
     assert!(
-        !import.manifest.contains("hidden") && import.manifest.contains("@tcp(my-db:3306)"),
+        !import.manifest.contains("hidden") && import.manifest.contains("@tcp(my_db:3306)"),
         "{}",
         import.manifest
     );
