@@ -31,7 +31,11 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         None => (name, ".".to_owned()),
     };
     let step = format!("go build -o {} {}", quoted(&format!("bin/{name}")), quoted(&package));
+    // The other modules of a workspace must be uploaded too.
+    let is_member = !folder.path().is_empty() && folder.top().has("go.work");
+    let step = if is_member { format!("(cd ./{} && {step})", quoted(folder.path())) } else { step };
     let mut program = Program::new("Go").run(&[&built_program(name)]).build_step(&step);
+    program.builds_at_root = is_member;
     program.build_mut().path = owned(&["bin"]);
     let main = folder.below(package.trim_start_matches("./")).read("main.go");
     program.port = main.as_deref().and_then(port::of_source);
@@ -85,6 +89,10 @@ mod tests {
                     ("shared/a.go", "package shared"),
                 ],
                 &["bin/api", "!bin/shared"],
+            ),
+            (
+                &[("go.work", ""), ("api/go.mod", "module api")],
+                &["(cd ./api && go build", "cd api && exec ./bin/api"],
             ),
             (&[("go.mod", "module $(id)")], &["-o 'bin/$(id)'", "./bin/$$(id)"]),
         ]);

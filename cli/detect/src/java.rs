@@ -53,7 +53,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
             .build_step(&format!("cp \"$(ls -S {output}/*.jar | head -n 1)\" app.jar"))
     };
     let mut program = program.drivers(DRIVERS, |name| text.contains(name));
-    if program.databases.iter().any(|database| *database != Database::Redis) {
+    if !is_spring && program.databases.iter().any(|database| *database != Database::Redis) {
         program = program.note("next: DATABASE_URL is no JDBC URL: set the app's data source in `env`");
     }
     let named = VERSION_SIGNS.iter().find_map(|sign| text.split_once(sign)).map(|(_, rest)| {

@@ -3,6 +3,7 @@
 //! It does no I/O and runs nothing: files come from a [`Repository`]. A Dockerfile goes first. Otherwise the provider of
 //! a language describes the build, and a Procfile, if there is one, the commands.
 
+mod connection;
 mod dockerfile;
 mod folder;
 mod go;
@@ -17,11 +18,13 @@ mod python;
 mod ruby;
 mod rust;
 mod site;
+mod sources;
 mod variables;
 mod version;
 mod warnings;
 mod write;
 
+pub use connection::{ConnectionPart, ConnectionSettings};
 pub use folder::Repository;
 pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
 pub use project::{Project, Service};

@@ -1,11 +1,12 @@
 //! Node: what `package.json` says.
 
 mod package;
+mod start;
 
 use crate::folder::Folder;
 use crate::port;
-use crate::program::{BROWSER_NOTE, Database, Program, Site, Sqlite, owned};
-use atoll_import::{command_of_line, literal};
+use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Site, Sqlite, owned};
+use atoll_import::literal;
 use package::Package;
 
 const MAIN_FILES: &[&str] =
@@ -45,29 +46,18 @@ const SITES: &[(&str, &str, &str, bool)] = &[
     ("@react-router/dev", "React Router", "build/client", true),
     ("vite", "Vite", "dist", true),
 ];
-/// How `start` scripts begin that are for development.
-const DEVELOPMENT_SERVERS: &[&str] = &[
-    "vite",
-    "astro",
-    "react-scripts",
-    "vue-cli-service",
-    "docusaurus",
-    "eleventy",
-    "parcel",
-    "gatsby",
-    "ng serve",
-    "webpack serve",
-    "webpack-dev-server",
-    "next dev",
-    "nuxt dev",
-    "nest start",
-    "expo start",
-    "npm run dev",
-];
 const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Postgres, &["pg", "postgres", "pg-promise"]),
     (Database::Mysql, &["mysql", "mysql2"]),
     (Database::Redis, &["redis", "ioredis", "bullmq", "bull"]),
+];
+const MIGRATION_SCRIPTS: &[&str] =
+    &["migrate:deploy", "db:migrate", "migrate:latest", "migrate:up", "migration:run", "migrate"];
+/// For a package without such a script: the tool, the files of which one shows that it is set up, and its command.
+const MIGRATION_TOOLS: &[(&str, &[&str], &[&str])] = &[
+    ("sequelize-cli", &["migrations", ".sequelizerc"], &["sequelize", "db:migrate"]),
+    ("knex", &["migrations", "db/migrations"], &["knex", "migrate:latest"]),
+    ("drizzle-kit", &["drizzle/meta"], &["drizzle-kit", "migrate"]),
 ];
 /// Packages that sign sessions, and the variable from which they usually get the key.
 const SECRETS: &[(&str, &str)] = &[
@@ -94,15 +84,8 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
     let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
-    let is_for_production = |line: &&str| {
-        let line = line.split_once("cross-env ").map_or(*line, |(_, rest)| rest);
-        let line = line.trim_start_matches("npx ").trim_start_matches("@11ty/");
-        !DEVELOPMENT_SERVERS
-            .iter()
-            .any(|start| line.split(' ').take(start.split(' ').count()).eq(start.split(' ')))
-    };
-    match (package.script("start").filter(is_for_production), framework) {
-        (Some(line), _) => start(&package, line, &mut program),
+    match (start::production_script(&package, library.is_some() || framework.is_some()), framework) {
+        (Some(line), _) => start::apply(&package, line, &mut program),
         (None, Some((.., run))) => program.run = owned(run),
         (None, None) if library.is_none() && SITES.iter().any(|(name, ..)| package.uses(name)) => {
             return None;
@@ -186,23 +169,6 @@ pub(crate) fn dependencies(folder: &Folder<'_>) -> Option<Program> {
     Some(with_services(folder, &Package::read(folder)?, Program::new("Node")))
 }
 
-/// Without npm in between, signals reach the program directly.
-fn start(package: &Package<'_>, line: &str, program: &mut Program) {
-    let mut command = command_of_line(line);
-    if command.run.first().is_some_and(|first| first == "nodemon")
-        && command.run.len() == 2
-        && !line.ends_with(".ts")
-    {
-        "node".clone_into(&mut command.run[0]);
-    }
-    if package.script("prestart").is_some() || line.contains("npm_") {
-        program.run = owned(&["npm", "start"]);
-    } else {
-        program.run = command.run;
-        program.env.extend(command.env);
-    }
-}
-
 /// Adds the build, the databases, the migrations and the secrets.
 fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Program) -> Program {
     program.env.entry("NODE_ENV".to_owned()).or_insert_with(|| "production".to_owned());
@@ -215,15 +181,20 @@ fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Progra
             .drivers(providers, |name| schema.contains(name))
             .build_step(&package.in_folder("prisma generate"));
         program.sqlite = schema.contains("\"sqlite\"").then_some(Sqlite::InInstance);
-        if folder.has("prisma/migrations") {
-            program.release_command = owned(&["prisma", "migrate", "deploy"]);
-        }
+        // Without a flag, `db push` refuses a change that loses data.
+        let command = if folder.has("prisma/migrations") { ["migrate", "deploy"] } else { ["db", "push"] };
+        program.release_command = owned(&[&["prisma"], &command[..]].concat());
     }
-    if let Some(script) =
-        ["migrate:deploy", "db:migrate", "migrate"].into_iter().find(|name| package.script(name).is_some())
-        && program.release_command.is_empty()
-    {
-        program.release_command = owned(&["npm", "run", script]);
+    if program.release_command.is_empty() {
+        let script = MIGRATION_SCRIPTS.iter().find(|name| package.script(name).is_some());
+        let tool = MIGRATION_TOOLS
+            .iter()
+            .find(|(name, files, _)| package.uses(name) && folder.first(files).is_some());
+        let command = script.map(|script| owned(&["npm", "run", script]));
+        program.release_command = command.or_else(|| tool.map(|(.., run)| owned(run))).unwrap_or_default();
+    }
+    if package.needs(&["mongoose", "mongodb"]) {
+        program = program.note(MONGODB_NOTE);
     }
     if package.uses("sqlite3") || package.uses("better-sqlite3") {
         program.sqlite = Some(Sqlite::InInstance);
@@ -321,6 +292,14 @@ mod tests {
                     ("apps/web/package.json", r#"{"dependencies":{"next":"16"}}"#),
                 ],
                 &["(cd ./apps/web && next build)"],
+            ),
+            (
+                &[
+                    package(r#"{"dependencies":{"knex":"3","mongoose":"8"}}"#),
+                    ("app.js", ""),
+                    ("migrations/1.js", ""),
+                ],
+                &[r#"release_command = ["knex", "migrate:latest"]"#, "driver for MongoDB"],
             ),
             (&[package(r#"{"dependencies":{"puppeteer":"24"}}"#), ("app.js", "")], &["needs a browser"]),
             (&[package("{}"), ("app.js", ""), ("mise.toml", "[tools]\nnode = '24'")], &["node = \"24\""]),

@@ -9,6 +9,9 @@ use std::fmt;
 pub(crate) const BROWSER_NOTE: &str =
     "warning: the app needs a browser, which this build does not provide: use a Dockerfile that installs one";
 
+pub(crate) const MONGODB_NOTE: &str = "next: the app has a driver for MongoDB, which `atoll add` does not provide: add a \
+    service with its image and a volume, or set the URL of a hosted one with `atoll env set`";
+
 /// Where the providers' servers listen outside a container.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 

@@ -2,10 +2,12 @@
 
 mod django;
 mod packages;
+mod pins;
 
 use crate::folder::Folder;
 use crate::port;
-use crate::program::{BROWSER_NOTE, Database, Program, Sqlite, owned};
+use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Sqlite, owned};
+use crate::sources::Sources;
 use crate::version::{self, Releases};
 use atoll_import::literal;
 use atoll_model::runtime::Runtime;
@@ -34,6 +36,37 @@ const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Redis, &["redis", "django-redis", "rq"]),
 ];
 
+/// Packages that call a program or a library which pip does not install, and its name.
+const SYSTEM_PACKAGES: &[(&str, &str)] = &[
+    ("pycairo", "cairo"),
+    ("pdf2image", "poppler"),
+    ("pydub", "ffmpeg"),
+    ("pytesseract", "tesseract"),
+    ("weasyprint", "pango"),
+];
+/// Files that import a package's application, and with it the modules that register its routes.
+const LAUNCHERS: &[&str] =
+    &["wsgi.py", "startup.py", "run.py", "application.py", "app.py", "main.py", "server.py"];
+/// SQLAlchemy's drivers: the database, the package, whether it is for asyncio, and the URL's scheme.
+const SCHEMES: &[(Database, &str, bool, &str)] = &[
+    (Database::Postgres, "asyncpg", true, "postgresql+asyncpg"),
+    (Database::Postgres, "psycopg2", false, "postgresql+psycopg2"),
+    (Database::Postgres, "psycopg2-binary", false, "postgresql+psycopg2"),
+    (Database::Postgres, "psycopg", false, "postgresql+psycopg"),
+    (Database::Postgres, "pg8000", false, "postgresql+pg8000"),
+    (Database::Mysql, "aiomysql", true, "mysql+aiomysql"),
+    (Database::Mysql, "pymysql", false, "mysql+pymysql"),
+    (Database::Mysql, "mysql-connector-python", false, "mysql+mysqlconnector"),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Framework {
+    FastApi,
+    FastHtml,
+    Flask,
+    Streamlit,
+}
+
 /// A file of the program.
 struct Module {
     path: String,
@@ -56,9 +89,24 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     }
     packages.install(&mut program);
     program.notes.extend(packages.has("playwright").then(|| BROWSER_NOTE.to_owned()));
+    let has_mongodb = ["pymongo", "motor", "mongoengine"].iter().any(|name| packages.has(name));
+    program.notes.extend(has_mongodb.then(|| MONGODB_NOTE.to_owned()));
+    program.notes.extend(SYSTEM_PACKAGES.iter().filter(|(name, _)| packages.has(name)).map(
+        |(name, needed)| {
+            format!("warning: {name} needs {needed}: add that to `build.packages`, or use a Dockerfile")
+        },
+    ));
     let named = [".python-version", "runtime.txt"].map(|name| folder.read(name));
-    let version =
-        RELEASES.named(named.into_iter().chain([version::of_tool(folder, "python"), packages.python()]));
+    let named =
+        Vec::from_iter(named.into_iter().chain([version::of_tool(folder, "python"), packages.python()]));
+    if named.iter().flatten().next().is_some_and(|text| text.trim().ends_with('t') && text.starts_with('3')) {
+        program = program.note("warning: a free-threaded Python is not provided: the app gets the usual one");
+    }
+    let inferred = packages.pins.python().filter(|_| named.iter().all(Option::is_none));
+    program.notes.extend(inferred.iter().map(|(version, package)| {
+        format!("note: it gets Python {version}, the last one for its pinned version of {package}; `.python-version` names another")
+    }));
+    let version = RELEASES.named(named.into_iter().chain([inferred.map(|(version, _)| version)]));
     // These have no wheels, and need a compiler and the database's headers.
     let variant = if packages.has("psycopg2") || packages.has("mysqlclient") { "" } else { "-slim" };
     let program = program.runtime("python", &version.required, format!("python:{}{variant}", version.tag));
@@ -75,7 +123,7 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     let modules: Vec<Module> =
         paths.filter_map(|path| Some(Module { code: folder.read(&path)?, path })).collect();
     // A file with a framework's application says more than one that is merely there.
-    let Some((module, mut program)) =
+    let Some((module, (framework, name))) =
         modules.iter().find_map(|module| Some((module, application(module, packages)?)))
     else {
         let module = modules.iter().find(|module| FILES.contains(&module.path.as_str()))?;
@@ -86,6 +134,13 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
             ..program
         });
     };
+    let launchers = LAUNCHERS.iter().filter_map(|path| modules.iter().find(|module| module.path == *path));
+    let entry =
+        launchers.filter(|_| module.path.contains('/')).find(|one| one.imports(name)).unwrap_or(module);
+    let mut program = server(framework, entry, name, packages);
+    if let Some(above) = entry.folder_with_imports(folder) {
+        program = program.variable("PYTHONPATH", above);
+    }
     let settings =
         ["config.py", "settings.py", "app/config.py", "app/__init__.py"].map(|name| folder.read(name));
     let code: String = settings.into_iter().flatten().chain([module.code.clone()]).collect();
@@ -93,11 +148,36 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     program.sqlite = sqlite_of(&code);
     if packages.has("flask-migrate") && folder.has("migrations") {
         program.release_command = owned(&["flask", "db", "upgrade"]);
-        program = program.variable("FLASK_APP", &module.name());
+        program = program.variable("FLASK_APP", &entry.name());
     } else if packages.has("alembic") && folder.has("alembic.ini") {
         program.release_command = owned(&["alembic", "upgrade", "head"]);
+    } else if packages.has("flask-sqlalchemy") && framework == Framework::Flask {
+        // Such apps create their tables under `__main__` or by hand. Existing tables stay as they are.
+        let script = format!(
+            "import importlib; app = importlib.import_module({:?}).{name}; app.app_context().push(); \
+             ext = app.extensions.get(\"sqlalchemy\"); ext and getattr(ext, \"db\", ext).create_all()",
+            entry.name()
+        );
+        program.release_command = owned(&["python3", "-c", &literal(&script)]);
     }
     Some(program)
+}
+
+/// The scheme with which SQLAlchemy uses the driver that a program has. `None` if the program also connects without it.
+pub(crate) fn url_scheme(folder: &Folder<'_>, sources: &Sources, database: Database) -> Option<&'static str> {
+    let packages = Packages::read(folder);
+    let uses_it = ["sqlalchemy", "flask-sqlalchemy", "sqlmodel"].iter().any(|name| packages.has(name));
+    let direct = ["psycopg2.connect(", "psycopg.connect(", "asyncpg.connect(", "asyncpg.create_pool("];
+    if !uses_it || packages.has("django") || direct.iter().any(|call| sources.contain(call)) {
+        return None;
+    }
+    let is_async = sources.contain("create_async_engine(");
+    let fits = |package: &str, for_asyncio: bool| {
+        packages.has(package) && (for_asyncio == is_async || package == "psycopg")
+    };
+    let driver =
+        SCHEMES.iter().find(|(of, package, for_asyncio, _)| *of == database && fits(package, *for_asyncio));
+    driver.map(|(.., scheme)| *scheme)
 }
 
 fn sqlite_of(code: &str) -> Option<Sqlite> {
@@ -107,52 +187,48 @@ fn sqlite_of(code: &str) -> Option<Sqlite> {
         .then_some(Sqlite::InInstance)
 }
 
-fn application(module: &Module, packages: &mut Packages) -> Option<Program> {
-    let target = |name: &str| literal(&format!("{}:{name}", module.name()));
+/// The framework of a module's application, and the expression that gives it.
+fn application<'m>(module: &'m Module, packages: &Packages) -> Option<(Framework, &'m str)> {
     let is_asgi = packages.has("fastapi") && !packages.has("flask");
     let created = module.variable("create_app(");
-    if let Some(name) = module
-        .variable("FastAPI(")
-        .or_else(|| module.of_factory("FastAPI("))
-        .or_else(|| created.filter(|_| is_asgi))
-    {
-        packages.require("fastapi");
-        packages.require("uvicorn");
-        let run = ["uvicorn", &target(name), "--host", "127.0.0.1", "--port", "$PORT"];
-        return Some(Program::new("FastAPI").run(&run));
+    let of_call = |call| module.variable(call).or_else(|| module.of_factory(call));
+    if let Some(name) = of_call("FastAPI(").or_else(|| created.filter(|_| is_asgi)) {
+        return Some((Framework::FastApi, name));
     }
     if module.variable("FastHTML(") == Some("app")
         || module.code.replace(' ', "").contains("\napp,rt=fast_app(")
     {
-        // Its own `serve()` is for development.
-        packages.require("uvicorn");
-        return Some(Program::new("FastHTML").run(&[
-            "uvicorn",
-            &target("app"),
-            "--host",
-            "127.0.0.1",
-            "--port",
-            "$PORT",
-        ]));
+        return Some((Framework::FastHtml, "app"));
     }
     let has_factory = module.code.contains("Flask(") && module.code.contains("\ndef create_app(");
-    if let Some(name) = module
-        .variable("Flask(")
-        .or(created)
-        .or_else(|| module.of_factory("Flask("))
-        .or_else(|| has_factory.then_some("create_app()"))
-    {
-        packages.require("flask");
-        packages.require("gunicorn");
-        return Some(Program::new("Flask").run(&gunicorn(&target(name))));
+    let name = module.variable("Flask(").or(created).or_else(|| module.of_factory("Flask("));
+    if let Some(name) = name.or_else(|| has_factory.then_some("create_app()")) {
+        return Some((Framework::Flask, name));
     }
-    module.code.lines().find(|line| line.starts_with("import streamlit"))?;
-    packages.require("streamlit");
-    let options = ["--server.address=127.0.0.1", "--server.port=$PORT", "--server.headless=true"];
-    Some(
-        Program::new("Streamlit")
-            .run(&[&["streamlit", "run", &literal(&module.path)], &options[..]].concat()),
-    )
+    module.code.lines().any(|line| line.starts_with("import streamlit")).then_some((Framework::Streamlit, ""))
+}
+
+/// The production server for an application.
+fn server(framework: Framework, module: &Module, name: &str, packages: &mut Packages) -> Program {
+    let (target, path) = (literal(&format!("{}:{name}", module.name())), literal(&module.path));
+    let uvicorn = ["uvicorn", &target, "--host", "127.0.0.1", "--port", "$PORT"];
+    let streamlit = [
+        "streamlit",
+        "run",
+        &path,
+        "--server.address=127.0.0.1",
+        "--server.port=$PORT",
+        "--server.headless=true",
+    ];
+    let (what, required, run): (_, &[_], _) = match framework {
+        Framework::FastApi => ("FastAPI", &["fastapi", "uvicorn"], uvicorn),
+        // Its own `serve()` is for development.
+        Framework::FastHtml => ("FastHTML", &["uvicorn"], uvicorn),
+        Framework::Flask => ("Flask", &["flask", "gunicorn"], gunicorn(&target)),
+        Framework::Streamlit => ("Streamlit", &["streamlit"], streamlit),
+    };
+    required.iter().for_each(|name| packages.require(name));
+    Program::new(what).run(&run)
 }
 
 /// With threads, a slow request does not hold up the others, and connections are kept alive.
@@ -176,6 +252,32 @@ fn variables_ending<'c>(code: &'c str, end: &'c str) -> impl Iterator<Item = &'c
 }
 
 impl Module {
+    /// Whether it imports a variable from another module, and can be imported without starting a server.
+    fn imports(&self, name: &str) -> bool {
+        let lists = self
+            .code
+            .lines()
+            .filter(|line| line.starts_with("from "))
+            .filter_map(|line| line.split_once(" import "));
+        let mut names = lists.flat_map(|(_, list)| list.split('#').next().unwrap_or_default().split(','));
+        names.any(|imported| imported.trim() == name)
+            && !self.code.lines().any(|line| !line.starts_with([' ', '\t', '#']) && line.contains(".run("))
+    }
+
+    /// Its folder, if it imports its neighbours there by their bare names, as a script does.
+    fn folder_with_imports(&self, root: &Folder<'_>) -> Option<&str> {
+        let (above, _) = self.path.rsplit_once('/')?;
+        let imports = self
+            .code
+            .lines()
+            .filter_map(|line| line.strip_prefix("from ").or_else(|| line.strip_prefix("import ")));
+        let mut names =
+            imports.filter_map(|rest| rest.split([' ', '.', ',']).next()).filter(|name| !name.is_empty());
+        let has = |folder: &Folder<'_>, name: &str| folder.has(name) || folder.has(&format!("{name}.py"));
+        let is_script = !root.below(above).has("__init__.py") || above == "src";
+        (is_script && names.any(|name| has(&root.below(above), name) && !has(root, name))).then_some(above)
+    }
+
     fn name(&self) -> String {
         self.path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
     }
@@ -219,6 +321,19 @@ mod tests {
                 &[r#"["gunicorn", "app:app""#, "-r requirements.txt gunicorn\n"],
             ),
             (&[FLASK], &["pip install flask gunicorn"]),
+            (
+                &[("shop/__init__.py", FLASK.1), ("startup.py", "from shop.web import app")],
+                &["\"startup:app\""],
+            ),
+            (
+                &[("shop/__init__.py", FLASK.1), ("run.py", "from shop import app\napp.run()")],
+                &["\"shop:app\""],
+            ),
+            (&[("src/app.py", "import db\napp = Flask(a)"), ("src/db.py", "")], &["PYTHONPATH = \"src\""]),
+            (
+                &[FLASK, ("requirements.txt", "Flask-SQLAlchemy\npsycopg")],
+                &["release_command", "create_all()"],
+            ),
             (&[("shop/__init__.py", factory)], &["shop:create_app()", "secret-key = { generate = true"]),
             (&[FLASK, ("config.py", "os.getenv('STRIPE_SECRET_KEY')")], &["!generate"]),
             (

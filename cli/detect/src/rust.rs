@@ -31,7 +31,13 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         .build_step(&format!("install -D -t bin \"$CARGO_TARGET_DIR\"/release/{}", quoted(&name)));
     program.port = package.read("src/main.rs").as_deref().and_then(port::of_source);
     let least = cargo.get("package").and_then(|package| package.get("rust-version")?.as_str());
-    let version = RELEASES.named([least.map(|least| format!(">={least}"))]);
+    let channel = toolchain_channel(folder);
+    let release = channel.clone().filter(|channel| channel.starts_with("1."));
+    if let Some(channel) = channel.filter(|channel| release.is_none() && channel != "stable") {
+        program = program
+            .note(format!("warning: the toolchain `{channel}` is not provided: a stable one builds the app"));
+    }
+    let version = RELEASES.named([release, least.map(|least| format!(">={least}"))]);
     let text = package.read("Cargo.toml").unwrap_or_default();
     if program.port.is_none()
         && text.lines().any(|line| line.starts_with("rocket =") || line.starts_with("rocket."))
@@ -42,6 +48,14 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     }
     let program = program.drivers(DRIVERS, |sign| text.contains(sign));
     Some(program.runtime("rust", &version.required, format!("rust:{}", version.tag)))
+}
+
+fn toolchain_channel(folder: &Folder<'_>) -> Option<String> {
+    let text = folder.read(folder.first(&["rust-toolchain", "rust-toolchain.toml"])?)?;
+    match text.parse::<Table>() {
+        Ok(table) => Some(table.get("toolchain")?.get("channel")?.as_str()?.to_owned()),
+        Err(_) => Some(text.trim().to_owned()),
+    }
 }
 
 fn members<'r>(folder: &Folder<'r>, cargo: &Table) -> Vec<Folder<'r>> {
@@ -82,6 +96,8 @@ mod tests {
             ("crates/b/Cargo.toml", "[package]\nname = \"b\"\n[[bin]]\nname = \"server\""),
         ];
         check(&[
+            (&[shop, ("rust-toolchain.toml", "[toolchain]\nchannel = '1.85.1'")], &["rust = \"1.85\""]),
+            (&[shop, ("rust-toolchain", "nightly-2025-01-01")], &["is not provided", "\">=1.80\""]),
             (
                 &[shop, ("Cargo.lock", "")],
                 &["[\"./bin/shop\"]", "--locked --bin shop", "\">=1.80\"", "Postgres"],

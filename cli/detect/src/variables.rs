@@ -1,15 +1,31 @@
-//! The variables that a repository asks for, in Heroku's `app.json` or in an example of its `.env`.
+//! The variables that a repository asks for, in Heroku's `app.json`, in an example of its `.env`, or in its source.
 
+use crate::connection::ConnectionSettings;
 use crate::folder::Folder;
 use crate::program::{Program, RequiredVariable};
+use crate::sources::Sources;
 use atoll_model::variable::secret_of_variable;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
-const EXAMPLES: &[&str] = &[".env.example", ".env.sample", ".env.template", ".example.env", ".env.dist"];
+const EXAMPLES: &[&str] = &[
+    ".env.example",
+    ".env.sample",
+    ".env.template",
+    ".example.env",
+    ".env.dist",
+    ".env-example",
+    ".env_example",
+    ".env-sample",
+    "env.example",
+    "example.env",
+    "sample.env",
+    ".sample.env",
+];
 /// Words before `SECRET` in the name of a key that the app itself issues. `STRIPE_SECRET_KEY` is somebody else's.
 const OWN_KEY_PREFIXES: &[&str] = &[
-    "APP", "AUTH", "BETTER", "COOKIE", "CSRF", "DJANGO", "FLASK", "JWT", "NEXTAUTH", "PAYLOAD", "REFRESH",
-    "SESSION", "TOKEN",
+    "ACCESS", "APP", "AUTH", "BETTER", "COOKIE", "CSRF", "DJANGO", "FLASK", "JWT", "NEXTAUTH", "PAYLOAD",
+    "REFRESH", "SECURITY", "SESSION", "TOKEN",
 ];
 /// Variables for the app's own URL.
 const URL_NAMES: &[&str] = &[
@@ -43,9 +59,13 @@ struct Declaration {
 
 /// Adds the keys, URLs and defaults to a program, and lists what is left for the user.
 pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
-    let manifest = folder.read_json("app.json").map(|json| ("app.json", of_app_json(&json)));
-    let example = folder.first(EXAMPLES).and_then(|file| Some((file, of_example(&folder.read(file)?))));
-    for (source, declarations) in manifest.into_iter().chain(example).filter(|_| program.site.is_none()) {
+    if program.site.is_some() {
+        return;
+    }
+    let settings = program.databases.iter().map(|database| ConnectionSettings::of(folder, *database));
+    let of_databases: BTreeSet<String> =
+        settings.flat_map(|settings| settings.variables.into_keys()).collect();
+    for (source, declarations) in declarations(folder) {
         let mut optional = Vec::new();
         for declared in declarations.into_iter().take(VARIABLES_MAX) {
             let name = declared.name.clone();
@@ -53,6 +73,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
                 || program.env.contains_key(&declared.name)
                 || program.secrets.contains_key(&declared.name)
                 || program.required_variables.iter().any(|known| known.name == name)
+                || of_databases.contains(&name)
                 || (DATABASE_NAMES.contains(&name.as_str()) && !program.databases.is_empty());
             if is_known {
                 continue;
@@ -61,7 +82,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
                 program.secrets.insert(declared.name, KEY_LENGTH);
             } else if is_own_url(&declared) {
                 program.env.insert(declared.name, "${var:ATOLL_URL}".to_owned());
-            } else if declared.is_default {
+            } else if declared.is_default || is_token_setting(&declared) {
                 let value = declared.value.replace("${secret:", "$${secret:").replace("${var:", "$${var:");
                 program.env.insert(declared.name, value);
             } else if declared.is_required {
@@ -73,6 +94,22 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
         }
         program.notes.extend(optional_note(source, &optional));
     }
+    // Otherwise the app signs with the default in its public source, or fails at the first login.
+    let keys = Sources::read(folder).variables().into_iter().filter(|name| is_own_key(name));
+    for name in keys.filter(|name| !program.env.contains_key(name) && secret_of_variable(name).is_ok()) {
+        program.secrets.entry(name).or_insert(KEY_LENGTH);
+    }
+}
+
+/// The declarations of each file that has some.
+fn declarations(folder: &Folder<'_>) -> impl Iterator<Item = (&'static str, Vec<Declaration>)> {
+    let manifest = folder.read_json("app.json").map(|json| ("app.json", of_app_json(&json)));
+    let example = folder.first(EXAMPLES).and_then(|file| Some((file, of_example(&folder.read(file)?))));
+    manifest.into_iter().chain(example)
+}
+
+pub(crate) fn declared_names(folder: &Folder<'_>) -> impl Iterator<Item = String> {
+    declarations(folder).flat_map(|(_, all)| all).map(|declared| declared.name)
 }
 
 fn optional_note(source: &str, names: &[String]) -> Option<String> {
@@ -85,8 +122,16 @@ fn optional_note(source: &str, names: &[String]) -> Option<String> {
 }
 
 fn is_own_key(name: &str) -> bool {
-    let prefix = ["SECRET", "SECRET_KEY", "SECRET_KEY_BASE"].iter().find_map(|end| name.strip_suffix(end));
-    prefix.is_some_and(|prefix| prefix.split_terminator('_').all(|word| OWN_KEY_PREFIXES.contains(&word)))
+    let ends = ["SECRET", "SECRET_KEY", "SECRET_KEY_BASE", "JWT_KEY", "JWT_SECRET_TOKEN", "SESSION_KEY"];
+    let is_own = |word: &str| word.is_empty() || OWN_KEY_PREFIXES.contains(&word);
+    ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(|prefix| prefix.split('_').all(is_own))
+}
+
+/// The lifetime or algorithm of an app's tokens is the same in production, and a login fails without it.
+fn is_token_setting(Declaration { name, value, .. }: &Declaration) -> bool {
+    let is_number = value.trim_end_matches(['s', 'm', 'h', 'd']).parse::<u32>().is_ok();
+    (is_number && ["EXPIR", "LIFETIME", "SALT_ROUNDS"].iter().any(|word| name.contains(word)))
+        || (name.ends_with("ALGORITHM") && ["HS256", "HS384", "HS512"].contains(&value.as_str()))
 }
 
 /// A value with a path, or of another host, may be a prefix of the app's routes or the URL of an API.
@@ -172,6 +217,24 @@ mod tests {
                 "requires MAIL_KEY: From the provider",
                 "app.json also names THEME:",
                 "!PORT =",
+            ],
+        )]);
+    }
+
+    #[test]
+    fn the_source_s_keys_are_generated_and_its_database_is_not_asked_for() {
+        let package = ("package.json", r#"{"dependencies":{"pg":"8"}}"#);
+        let code = ("app.js", "sign(process.env.ACCESS_TOKEN_SECRET || 'a', process.env.GITHUB_SECRET)");
+        let example =
+            (".env.example", "# required\nDB_HOST=localhost\nJWT_EXPIRES_IN=1d\nJWT_ALGORITHM=none");
+        check(&[(
+            &[package, code, example],
+            &[
+                "access-token-secret = { generate",
+                "!github",
+                "!DB_HOST",
+                "JWT_EXPIRES_IN = \"1d\"",
+                "!\"none\"",
             ],
         )]);
     }

@@ -77,7 +77,7 @@ pub(crate) fn of_tool(folder: &Folder<'_>, tool: &str) -> Option<String> {
     text.lines().find_map(|line| Some(line.strip_prefix(tool)?.strip_prefix([' ', '\t'])?.to_owned()))
 }
 
-fn numbers(text: &str) -> Vec<u32> {
+pub(crate) fn numbers(text: &str) -> Vec<u32> {
     let end = text.find(|char: char| !char.is_ascii_digit() && char != '.').unwrap_or(text.len());
     text[..end].split('.').map_while(|number| number.parse().ok()).collect()
 }

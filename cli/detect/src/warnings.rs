@@ -7,6 +7,9 @@ use crate::{go, node, site};
 const UNREAD: &[(&str, &str)] = &[
     ("netlify.toml", "put its redirects and headers into the files `_redirects` and `_headers`"),
     ("vercel.json", "put its redirects and headers into `[[host]]`, or a site's `_redirects` and `_headers`"),
+    ("railpack.json", "put its commands and packages into the service's `build` and `run`"),
+    ("nixpacks.toml", "put its commands and packages into the service's `build` and `run`"),
+    ("Aptfile", "put its libraries into `build.packages`, or use a Dockerfile"),
 ];
 
 /// The reasons why [`crate::detect`] may find less than the user expects.

@@ -130,7 +130,7 @@ fn generate_secrets(document: &mut DocumentMut, program: &Program) {
 }
 
 fn secret_name(variable: &str) -> String {
-    variable.to_lowercase().replace('_', "-")
+    Vec::from_iter(variable.to_lowercase().split('_').filter(|word| !word.is_empty())).join("-")
 }
 
 fn script(text: &str) -> Item {

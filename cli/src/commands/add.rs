@@ -1,5 +1,6 @@
 //! `atoll add`
 
+mod clients;
 pub(super) mod edit;
 mod template;
 
@@ -57,9 +58,12 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
     let service = DatabaseService { database: args.database, name, region, runtime, image };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
-    let clients = clients(&manifest, &args.clients)?;
+    let clients = clients::choose(&manifest, &args.clients)?;
     check_names(&manifest, &service, variable, &clients)?;
-    let edited = text.with_database(&service, variable, &clients);
+    // COMPAT(3a0bc0ae): scripts may add the other variables themselves.
+    let detects = args.variable.is_none() && manifest.version > 1;
+    let variables = clients::variables(&manifest, &service, variable, &clients, detects);
+    let edited = text.with_database(&service, &variables);
     if let Err(errors) = atoll_manifest::parse(&edited, &manifest.file, &manifest.folder) {
         let errors = errors.iter().map(|error| format!("{}: {}", error.key, error.what));
         return Err(unchanged(&manifest, "it would not be valid").details(errors));
@@ -67,8 +71,15 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     replace(&args.file, &edited)
         .map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
     report(&manifest, &service, variable, &clients);
+    for (client, values) in variables.iter().filter(|(_, values)| values.len() > 1) {
+        let names = Vec::from_iter(values.keys().map(String::as_str).filter(|name| *name != variable));
+        out::note(&out::harmless(&format!(
+            "{client} also gets the variables that it reads: {}",
+            names.join(", ")
+        )));
+    }
     if variable == "DATABASE_URL" {
-        note_current_data(&manifest, &clients);
+        note_current_data(&manifest, &clients, detects);
     }
     note_hosts(&service, hosts.as_ref(), args.runtime.is_none() && args.image.is_none());
     let DatabaseService { name, region, image, .. } = &service;
@@ -80,8 +91,8 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
 }
 
 /// Warns where the app would go on with its present database, or find the new one empty.
-fn note_current_data(manifest: &Manifest, clients: &[ServiceName]) {
-    if manifest.folder.join("artisan").is_file() {
+fn note_current_data(manifest: &Manifest, clients: &[ServiceName], detects: bool) {
+    if !detects && manifest.folder.join("artisan").is_file() {
         out::note(&format!(
             "warning: Laravel 11 and later stay with SQLite until you rename that variable to DB_URL in {}, and set DB_CONNECTION",
             manifest.file
@@ -105,21 +116,6 @@ pub(super) async fn hosts_of(region: &RegionName, global: &Global) -> Option<Reg
     ready.regions.remove(region.as_str())
 }
 
-/// The services that get the URL.
-fn clients(manifest: &Manifest, chosen: &[ServiceName]) -> Outcome<Vec<ServiceName>> {
-    let runs = |name: &ServiceName| {
-        manifest.services.get(name).is_some_and(|spec| !spec.is_external() && spec.site.is_none())
-    };
-    if let Some(name) = chosen.iter().find(|name| !runs(name)) {
-        return Err(unchanged(manifest, &format!("it runs no service `{name}`")).place("--for"));
-    }
-    let is_client = |(name, spec): &(&ServiceName, &ServiceSpec)| match chosen {
-        [] => runs(name) && super::connect::database_of(&json!(spec)).is_none(),
-        chosen => chosen.contains(name),
-    };
-    Ok(manifest.services.iter().filter(is_client).map(|(name, _)| name.clone()).collect())
-}
-
 /// Refuses to replace anything: the app would use another database from its next deploy on.
 fn check_names(
     manifest: &Manifest,
@@ -141,11 +137,7 @@ fn check_names(
         return Err(unchanged(manifest, &format!("`calls` sets {variable} for a service named `{name}`"))
             .fix("choose another --name or --variable"));
     }
-    let has_variable = |spec: &ServiceSpec| {
-        spec.env.contains_key(variable)
-            || spec.secrets.contains_key(variable)
-            || spec.templates.contains_key(variable)
-    };
+    let has_variable = |spec| clients::has_variable(spec, variable);
     match clients.iter().find(|client| manifest.services.get(*client).is_some_and(has_variable)) {
         Some(client) => Err(unchanged(manifest, &format!("`{client}` already has {variable}"))
             .fix("remove it from `env`, or choose another with --variable")),

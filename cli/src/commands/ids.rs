@@ -25,7 +25,12 @@ pub(super) async fn instance(api: &Api, begins: &str) -> Outcome<String> {
     if begins.parse::<atoll_model::InstanceId>().is_ok() {
         return Ok(begins.to_owned());
     }
-    one(&api.list("/v1/instances").await?, begins, "instance", "`atoll instances` lists them")
+    one(
+        &api.list("/v1/instances").await?,
+        begins,
+        "instance",
+        "`atoll instances` lists them, and `atoll status APP` has the output of a first deploy that failed",
+    )
 }
 
 /// Finds the instance that `name` means, if it isn't an app: an app can be called `i-robotics`.

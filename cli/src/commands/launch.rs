@@ -37,6 +37,9 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     } else {
         out::note(&format!("{FILE} already exists; it is deployed as it is"));
     }
+    if is_detected {
+        variables::skip_development_databases(&mut values, &deploy::parse_manifest(Path::new(FILE))?);
+    }
     args.env_file.as_deref().map(variables::keep_private).transpose()?;
     if !values.is_empty() || !required.is_empty() {
         let (api, app) = (api_to_change(global)?, deploy::parse_manifest(Path::new(FILE))?.app);

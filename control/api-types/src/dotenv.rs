@@ -161,9 +161,41 @@ fn quoted<'t>(
     Err(DotenvError::Unclosed)
 }
 
+/// Whether a variable names an SQL database or a Redis on a developer's machine, in a file or in a container.
+#[must_use]
+pub fn is_development_database(name: &str, value: &str) -> bool {
+    let is_local = |host: &str| ["127.0.0.1", "0.0.0.0"].contains(&host) || !host.contains('.');
+    let is_of_database =
+        ["DB", "DATABASE", "PG", "POSTGRES", "MYSQL", "REDIS"].iter().any(|word| name.contains(word));
+    let Some((scheme, rest)) = value.split_once(':').filter(|_| !name.contains("HOST")) else {
+        return is_of_database && name.contains("HOST") && !name.contains("MONGO") && is_local(value);
+    };
+    let authority = rest.trim_start_matches('/').split(['/', '?']).next().unwrap_or_default();
+    let host = authority.rsplit('@').next().and_then(|address| address.split(':').next()).unwrap_or_default();
+    match scheme.split('+').next().unwrap_or_default() {
+        "sqlite" | "sqlite3" | "file" => is_of_database,
+        "postgres" | "postgresql" | "mysql" | "redis" => is_local(host),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_for_development_is_a_file_or_has_a_local_name() {
+        for (name, value, expected) in [
+            ("DATABASE_URL", "postgresql+asyncpg://a:b.c@localhost:5432/d.e", true),
+            ("DATABASE_URL", "file:./dev.db", true),
+            ("DB_HOST", "postgres", true),
+            ("DB_HOST", "db.example.com", false),
+            ("DATABASE_URL", "mysql://a:b@10.0.0.7/c", false),
+            ("SMTP_HOST", "localhost", false),
+        ] {
+            assert_eq!(is_development_database(name, value), expected, "{value}");
+        }
+    }
 
     #[test]
     fn the_usual_forms_are_read() {

@@ -13,6 +13,9 @@ const LOCK_FILES: &[&str] =
 const INSTALL_SCRIPTS: &[&str] = &["preinstall", "install", "postinstall", "prepare"];
 const INSTALL_SETTINGS: &[&str] = &[".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "patches"];
 const INSTALL_NODE: &str = "apt-get update -q && apt-get install -qy --no-install-recommends nodejs npm";
+/// Packages that only run in a browser.
+const PAGE_LIBRARIES: &[&str] =
+    &["bootstrap", "jquery", "jquery.easing", "@fortawesome/fontawesome-free", "@popperjs/core", "chart.js"];
 const MANAGER_FOLDER: &str = ".package-manager";
 
 pub(super) struct Package<'r> {
@@ -41,6 +44,13 @@ impl<'r> Package<'r> {
     /// Whether one of these packages is needed at run time, and not only for development.
     pub(super) fn needs(&self, names: &[&str]) -> bool {
         names.iter().any(|name| !self.json["dependencies"][name].is_null())
+    }
+
+    /// Whether a package is needed at run time that a server could use.
+    pub(super) fn needs_any(&self) -> bool {
+        self.json["dependencies"]
+            .as_object()
+            .is_some_and(|all| all.keys().any(|name| !PAGE_LIBRARIES.contains(&name.as_str())))
     }
 
     pub(super) fn is_workspace_root(&self) -> bool {

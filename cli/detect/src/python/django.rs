@@ -3,12 +3,26 @@
 
 use super::packages::Packages;
 use super::{gunicorn, variables_ending};
-use crate::folder::Folder;
-use crate::program::{GeneratedFile, Program, Sqlite, owned};
+use crate::connection::ConnectionPart;
+use crate::folder::{Folder, join};
+use crate::program::{Database, GeneratedFile, Program, Sqlite, owned, quoted};
+use crate::sources;
+use atoll_import::literal;
 
 const MODULE: &str = "atoll_settings";
 
+/// Finds the project in this folder, or in one below it whose packages are listed here.
 pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
+    let has_none =
+        |name: &String| packages.has("django") && !Packages::read(&folder.below(name)).are_listed();
+    let below = folder.names().into_iter().filter(|name| folder.has(&join(name, "manage.py"))).find(has_none);
+    let path = below.filter(|_| !folder.has("manage.py")).unwrap_or_default();
+    project(&folder.below(&path), &path, packages)
+}
+
+/// `path` leads to the folder from that of the build.
+fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<Program> {
+    let manage = join(path, "manage.py");
     let of_manage = settings_module(&folder.read("manage.py")?)?;
     let beside_settings = of_manage.split('.').next().map(str::to_owned);
     let mut folders = beside_settings.into_iter().chain(folder.names()).filter(|name| is_module(name));
@@ -22,28 +36,47 @@ pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Pro
     }
     let secret = variables_ending(&code, "SECRET_KEY").next().unwrap_or("DJANGO_SECRET_KEY");
     let mut program = Program::new("Django").run(&gunicorn(&format!("{package}.wsgi")));
+    if !path.is_empty() {
+        program.run.extend(["--pythonpath".to_owned(), literal(path)]);
+    }
+    // Settings that have no default for it would not load.
+    let code_without_spaces = code.replace(' ', "").replace('"', "'");
+    if ["config('DEBUG')", "('DEBUG',cast=bool)", "env('DEBUG')", "env.bool('DEBUG')", "environ['DEBUG']"]
+        .iter()
+        .any(|call| code_without_spaces.contains(call))
+    {
+        program = program.variable("DEBUG", "0");
+    }
     program.env.insert("DJANGO_SETTINGS_MODULE".to_owned(), MODULE.to_owned());
     program
         .env
         .extend(variables_ending(&code, "ALLOWED_HOSTS").map(|name| (name.to_owned(), "*".to_owned())));
     if code.contains("django.contrib.staticfiles") {
-        program = program.build_step("python manage.py collectstatic --noinput");
+        program = program.build_step(&format!("python {} collectstatic --noinput", quoted(&manage)));
         // A build has no secrets and no database, but the settings must load.
         let mut args = program.env.clone();
         args.insert(secret.to_owned(), "only-for-the-build".to_owned());
         if code.contains("DATABASE_URL") || code.contains("env.db") {
             args.insert("DATABASE_URL".to_owned(), "sqlite:////tmp/build.sqlite3".to_owned());
         }
+        for name in sources::variables(&code) {
+            let part = [Database::Postgres, Database::Mysql]
+                .into_iter()
+                .find_map(|one| ConnectionPart::of(&name, one));
+            if part.is_some_and(|part| !matches!(part, ConnectionPart::Url | ConnectionPart::Driver(_))) {
+                args.insert(name, "0".to_owned());
+            }
+        }
         program.build_mut().args = args;
     }
     program.secrets.insert(secret.to_owned(), 50);
-    program.release_command = owned(&["python", "manage.py", "migrate", "--noinput"]);
+    program.release_command = owned(&["python", &literal(&manage), "migrate", "--noinput"]);
     program.sqlite = code.contains("sqlite").then_some(Sqlite::InVolume);
     if !code.contains("DATABASES") {
         program.release_command.clear();
     }
     let text = include_str!("settings.py.in").replace("@settings@", &settings).replace("@secret@", secret);
-    program.generated.push(GeneratedFile { path: format!("{MODULE}.py"), text });
+    program.generated.push(GeneratedFile { path: join(path, &format!("{MODULE}.py")), text });
     if code.contains("MEDIA_ROOT") {
         program = program.note(
             "warning: uploads in MEDIA_ROOT are kept only if the service has the volume `data`, and without DEBUG, \
@@ -111,6 +144,25 @@ mod tests {
             (
                 &[manage, wsgi, plain, ("Procfile", "web: ./manage.py migrate; gunicorn a")],
                 &["\"./manage.py migrate; gunicorn a\""],
+            ),
+            (
+                &[
+                    ("src/manage.py", manage.1),
+                    ("src/shop/wsgi.py", ""),
+                    (
+                        "src/shop/settings.py",
+                        "django.contrib.staticfiles\nDATABASES = config('DB_PORT')\nconfig('DEBUG')",
+                    ),
+                    ("requirements.txt", "Django\npsycopg"),
+                ],
+                &[
+                    "\"--pythonpath\", \"src\"",
+                    "[\"python\", \"src/manage.py\", \"migrate\"",
+                    "-r requirements.txt",
+                    "src/atoll_settings.py:",
+                    "DB_PORT = \"0\"",
+                    "\nDEBUG = \"0\"",
+                ],
             ),
             (
                 &[manage, production, base],

@@ -1,5 +1,6 @@
 //! A Python project's dependencies, and how they are installed into `.venv`.
 
+use super::pins::Pins;
 use crate::folder::Folder;
 use crate::program::{Program, owned, quoted};
 use std::collections::BTreeSet;
@@ -8,12 +9,16 @@ use toml::{Table, Value};
 /// The installers get an environment of their own, so that they are not in the result.
 const TOOLS: &str = "\"$tools\"";
 
+const REQUIREMENTS: &[&str] =
+    &["requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt"];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Installer {
     Uv,
     Poetry,
     Pipenv,
-    Pip,
+    /// With its file of requirements.
+    Pip(&'static str),
     /// A `pyproject.toml` without a lock file.
     Project,
 }
@@ -27,6 +32,7 @@ pub(super) struct Packages {
     /// What the app needs in production, and the repository does not list.
     added: Vec<&'static str>,
     python: Option<String>,
+    pub(super) pins: Pins,
 }
 
 impl Packages {
@@ -37,12 +43,13 @@ impl Packages {
             |root: &Value, path: &str| path.split('.').try_fold(root, |value, key| value.get(key)).cloned();
         let (listed, poetry) =
             (at(&project, "project.dependencies"), at(&project, "tool.poetry.dependencies"));
+        let of_pip = folder.first(REQUIREMENTS);
         let (installer, mut files) = match () {
             () if folder.uploads("uv.lock") => (Some(Installer::Uv), vec!["pyproject.toml", "uv.lock"]),
             () if folder.uploads("poetry.lock") => {
                 (Some(Installer::Poetry), vec!["pyproject.toml", "poetry.lock"])
             }
-            () if folder.has("requirements.txt") => (Some(Installer::Pip), vec!["requirements.txt"]),
+            () if of_pip.is_some() => (of_pip.map(Installer::Pip), Vec::from_iter(of_pip)),
             () if folder.uploads("Pipfile.lock") => {
                 (Some(Installer::Pipenv), vec!["Pipfile", "Pipfile.lock"])
             }
@@ -51,7 +58,7 @@ impl Packages {
             () => (None, Vec::new()),
         };
         let lines: Vec<String> = match installer {
-            Some(Installer::Pip) => requirements(folder),
+            Some(Installer::Pip(file)) => requirements(folder, file),
             Some(Installer::Pipenv) => entries(at(&pipfile, "packages")),
             _ => [entries(listed), entries(poetry)].concat(),
         };
@@ -61,24 +68,18 @@ impl Packages {
         if lines.iter().any(is_local) || (installer == Some(Installer::Uv) && is_package) {
             files.clear();
         }
-        // These import pkg_resources, which later versions of setuptools lack.
-        let is_old =
-            |line: &String| ["gunicorn==19.", "gunicorn==20."].iter().any(|old| line.starts_with(old));
         let names: BTreeSet<String> = lines.iter().map(|line| name_of(line)).collect();
-        let needs_setuptools = lines.iter().any(is_old) && !names.contains("setuptools");
+        let pins = lines.iter().filter_map(|line| Some((name_of(line), pinned_version(line)?)));
+        let pins = Pins(pins.collect());
+        let added =
+            pins.bounds().filter(|(name, _)| !names.contains(*name)).map(|(_, bound)| bound).collect();
         let python = [
             at(&project, "project.requires-python"),
             at(&project, "tool.poetry.dependencies.python"),
             at(&pipfile, "requires.python_version"),
         ];
         let python = python.iter().flatten().find_map(Value::as_str).map(str::to_owned);
-        Self {
-            installer,
-            files,
-            names,
-            added: needs_setuptools.then_some("setuptools<81").into_iter().collect(),
-            python,
-        }
+        Self { installer, files, names, added, python, pins }
     }
 
     pub(super) const fn are_listed(&self) -> bool {
@@ -117,7 +118,7 @@ impl Packages {
         // Each installer refuses a lock file that does not match.
         let mut steps = match self.installer {
             None => vec![venv, format!("{pip}{added}")],
-            Some(Installer::Pip) => vec![venv, format!("{pip} -r requirements.txt{added}")],
+            Some(Installer::Pip(file)) => vec![venv, format!("{pip} -r {file}{added}")],
             Some(Installer::Uv) => {
                 vec![tool("uv"), format!("{uv} sync --locked --no-dev{}", then(&format!("{uv} pip install")))]
             }
@@ -135,7 +136,7 @@ impl Packages {
                 vec![tool("pipenv"), venv, format!("{in_venv}/pipenv install --deploy{}", then(pip))]
             }
         };
-        if !matches!(self.installer, None | Some(Installer::Pip)) {
+        if !matches!(self.installer, None | Some(Installer::Pip(_))) {
             steps.push(format!("rm -r {TOOLS}"));
         }
         let build = program.build_mut();
@@ -145,9 +146,9 @@ impl Packages {
     }
 }
 
-/// The lines of `requirements.txt`, and of the files that it includes.
-fn requirements(folder: &Folder<'_>) -> Vec<String> {
-    let mut files = vec!["requirements.txt".to_owned()];
+/// The lines of a file of requirements, and of the files that it includes.
+fn requirements(folder: &Folder<'_>, file: &str) -> Vec<String> {
+    let mut files = vec![file.to_owned()];
     let mut lines = Vec::new();
     for at in 0..8 {
         let Some(file) = files.get(at).cloned() else { break };
@@ -170,6 +171,13 @@ fn entries(all: Option<Value>) -> Vec<String> {
         Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
         _ => Vec::new(),
     }
+}
+
+/// The version in a requirement such as `Django==3.2.1`.
+fn pinned_version(line: &str) -> Option<Vec<u32>> {
+    let (_, version) = line.split(';').next()?.split_once("==")?;
+    let numbers = crate::version::numbers(version.trim_start());
+    (!numbers.is_empty()).then_some(numbers)
 }
 
 /// The normalized name in a requirement such as `Flask_Login[x]>=1`.
@@ -207,6 +215,15 @@ mod tests {
                 &["Redis", "!install_files"],
             ),
             (&[app, ("requirements.txt", "-r requirements.txt\n# psycopg")], &["!Postgres"]),
+            (&[app, ("requirements/prod.txt", "asyncpg")], &["-r requirements/prod.txt", "Postgres"]),
+            (
+                &[app, ("requirements.txt", "Pillow==9.1.0\nFlask==2.0.3\nnumpy==1.26.0")],
+                &["python = \"3.10\"", "pinned version of pillow", "'werkzeug<2.3'", "!jinja2"],
+            ),
+            (
+                &[app, ("requirements.txt", "Pillow==9.1.0"), (".python-version", "3.9")],
+                &["\"3.9\"", "!pinned"],
+            ),
             (&[app, ("requirements.txt", "gunicorn==20.1.0")], &["'setuptools<81'", "install_files"]),
         ]);
     }

@@ -1,5 +1,6 @@
 //! Adds a database, a volume or a port to a manifest's text, and keeps its comments and layout.
 
+use super::clients::ClientVariables;
 use super::template::DatabaseService;
 use atoll_model::{RegionName, ServiceName};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, RawString, TomlError, Value};
@@ -61,14 +62,9 @@ impl ManifestText {
         if self.has_crlf { text.replace("\r\n", "\n").replace('\n', "\r\n") } else { text }
     }
 
-    /// Returns the text with the service, its password, and its URL in `variable` of each client.
-    pub(super) fn with_database(
-        mut self,
-        service: &DatabaseService,
-        variable: &str,
-        clients: &[ServiceName],
-    ) -> String {
-        for client in clients {
+    /// Returns the text with the service, its password, and the variables of each client.
+    pub(super) fn with_database(mut self, service: &DatabaseService, clients: &ClientVariables) -> String {
+        for (client, variables) in clients {
             let Some(client) = self.document.get_mut("service").and_then(|all| all.get_mut(client.as_str()))
             else {
                 continue;
@@ -78,8 +74,8 @@ impl ManifestText {
                 None => insert(client, "calls", Array::from_iter([service.name.as_str()]).into()),
             }
             match child(client, "env") {
-                Some(env) => insert(env, variable, service.url().into()),
-                None => insert(client, "env", InlineTable::from_iter([(variable, service.url())]).into()),
+                Some(env) => variables.iter().for_each(|(name, value)| insert(env, name, value.into())),
+                None => insert(client, "env", InlineTable::from_iter(variables).into()),
             }
         }
         let (secret, generated) = (service.secret(), InlineTable::from_iter([("generate", true)]));
@@ -183,11 +179,8 @@ run = ["./bare"]
         let text = ManifestText::parse(text).unwrap();
         let (name, region) = ("db".parse().unwrap(), text.first_region().unwrap());
         let service = DatabaseService { database, name, region, runtime, image: image.map(str::to_owned) };
-        text.with_database(
-            &service,
-            "URL",
-            &["web", "api", "dotted", "bare"].map(|name| name.parse().unwrap()),
-        )
+        let client = |name: &str| (name.parse().unwrap(), [("URL".to_owned(), service.url())].into());
+        text.with_database(&service, &["web", "api", "dotted", "bare"].map(client).into())
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! `program`, which is either `host` or `provided`; and `mysql` or `mariadb`.
 
 use crate::args::{Database, DatabaseRuntime};
+use atoll_detect::ConnectionPart;
 use atoll_model::{RegionName, ServiceName};
 
 /// A database, as a service of an app.
@@ -24,11 +25,28 @@ impl DatabaseService {
     }
 
     pub(super) fn url(&self) -> String {
-        let (name, password) = (&self.name, format!("${{secret:{}}}", self.secret()));
-        match self.database {
-            Database::Postgres => format!("postgresql://app:{password}@{name}:5432/app"),
-            Database::Redis => format!("redis://default:{password}@{name}:6379"),
-            Database::Mysql => format!("mysql://app:{password}@{name}:3306/app"),
+        self.value(ConnectionPart::Url, None)
+    }
+
+    /// The value of a client's variable. `scheme` replaces the usual one of its URL.
+    pub(super) fn value(&self, part: ConnectionPart, scheme: Option<&str>) -> String {
+        let (host, password) = (&self.name, format!("${{secret:{}}}", self.secret()));
+        let (usual, user, port, path) = match self.database {
+            Database::Postgres => ("postgresql", "app", 5432, "/app"),
+            Database::Redis => ("redis", "default", 6379, ""),
+            Database::Mysql => ("mysql", "app", 3306, "/app"),
+        };
+        match part {
+            ConnectionPart::Url => {
+                format!("{}://{user}:{password}@{host}:{port}{path}", scheme.unwrap_or(usual))
+            }
+            ConnectionPart::JdbcUrl => format!("jdbc:{usual}://{host}:{port}{path}"),
+            ConnectionPart::Host => host.to_string(),
+            ConnectionPart::Port => port.to_string(),
+            ConnectionPart::User => user.to_owned(),
+            ConnectionPart::Password => password,
+            ConnectionPart::Name => path.trim_start_matches('/').to_owned(),
+            ConnectionPart::Driver(name) => name.to_owned(),
         }
     }
 

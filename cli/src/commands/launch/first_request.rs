@@ -51,6 +51,9 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
                 .fix("correct what its output names, and deploy again; `atoll rollback` returns to an earlier deploy"));
         }
         // An API need not have a page at its root.
+        Ok((url, StatusCode::NOT_FOUND)) => out::note(&format!(
+            "warning: {url} answers 404 Not Found. If the app has a page there, check `run` in atoll.toml"
+        )),
         Ok((url, status)) if status.is_client_error() => out::note(&format!("note: {url} answers {status}")),
         Ok(_) => {}
         Err(cause) => out::note(&format!("warning: this machine gets no answer from {url}: {cause}")),

@@ -1,12 +1,17 @@
 //! Gets the values of the variables that a new app needs.
 
 use crate::args::LaunchArgs;
+use crate::commands::connect::database_of;
 use crate::commands::env::{self, Variables};
 use crate::commands::secrets::read_text;
 use crate::failure::{self, Outcome};
 use crate::out;
-use atoll_detect::RequiredVariable;
+use atoll_api_types::dotenv::is_development_database;
+use atoll_detect::{ConnectionPart, RequiredVariable};
+use atoll_manifest::Manifest;
 use atoll_os::text;
+use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -18,6 +23,22 @@ pub(super) async fn given(args: &LaunchArgs) -> Outcome<Variables> {
     let mut values = args.env_file.as_deref().map(env::from_file).transpose()?.unwrap_or_default();
     values.extend(env::from_arguments(&args.env).await?);
     Ok(values)
+}
+
+/// Drops the values for a developer's database, which would override those for a database that the launch has added.
+pub(super) fn skip_development_databases(values: &mut Variables, manifest: &Manifest) {
+    let clients = manifest.services.values().filter(|spec| !spec.is_database());
+    let settings: BTreeSet<&String> = clients
+        .flat_map(|spec| spec.env.keys().chain(spec.templates.keys()).chain(spec.secrets.keys()))
+        .collect();
+    for (_, spec) in manifest.services.iter().filter(|(_, spec)| spec.is_database()) {
+        let Some(database) = database_of(&json!(spec)).map(atoll_detect::Database::from) else { continue };
+        let is_its = |name: &String| settings.contains(name) && ConnectionPart::of(name, database).is_some();
+        if values.iter().any(|(name, value)| is_its(name) && is_development_database(name, value)) {
+            let names = Vec::from_iter(values.extract_if(.., |name, _| is_its(name)).map(|(name, _)| name));
+            out::note(&format!("skipped {}: the app gets those of its own database", names.join(", ")));
+        }
+    }
 }
 
 /// Keeps a dotenv file out of the uploads, which a site would publish and a preview could read. Each folder above it may

@@ -7,8 +7,10 @@ use crate::api::{Api, Problem};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::secret_users::UsedBy;
 use crate::apps::variables::{self, VariableEdit};
+use crate::state::store::objects::AppSource;
 use atoll_api_types::dotenv;
 use atoll_api_types::secrets::{VariablesRequest, VariablesResponse};
+use atoll_api_types::sources::SourceDatabase;
 use atoll_model::variable::{is_platform_variable, secret_of_variable};
 use atoll_model::{NameError, SecretName, ServiceName};
 use axum::extract::{Path, State};
@@ -28,8 +30,22 @@ pub(in crate::api) async fn edit(
 ) -> Result<Response, Problem> {
     let (app, caller, context) = (app_name(&app)?, request.caller.clone(), api.context());
     let body: VariablesRequest = decode(&request, r#"{"set": {"NAME": "…"}, "unset": ["NAME"]}"#)?;
+    let pasted = body.dotenv.as_deref().map(of_dotenv).transpose()?.unwrap_or_default();
+    let local = pasted.into_iter().filter(|(name, value)| dotenv::is_development_database(name, value));
+    let local = Vec::from_iter(
+        local.map(|(name, value)| (name.contains("REDIS") || value.starts_with("redis"), name)),
+    );
     let (deploys, edit, metrics) = (body.deploy, checked(body)?, api.metrics.clone());
     change(&api, request.with_secret(), move |change| {
+        let source = change.get::<AppSource>(&AppSource::tail(&caller.org, &app));
+        let databases = source.map(|source| source.spec.databases).unwrap_or_default();
+        let is_added = |is_redis: bool| databases.iter().any(|one| (*one == SourceDatabase::Redis) == is_redis);
+        if let Some((_, name)) = local.iter().find(|(is_redis, _)| is_added(*is_redis)) {
+            let why = format!(
+                "{name} names a database for development, and would hide the app's own: remove the lines with its address, user and password"
+            );
+            return Err(Problem::invalid("dotenv", why));
+        }
         let releases = DeclaredApp::read(change, &caller.org, &app).map(|declared| declared.releases);
         if let Some(service) = releases.iter().flat_map(|releases| releases.keys()).next().filter(|_| deploys)
         {

@@ -223,6 +223,12 @@ fn a_database_keeps_its_data_through_pushes() {
     let redis =
         |command: &str| platform.atoll().run_with(&["connect", "shop/cache"], command.as_bytes()).stdout;
     let _set = source(&platform, &["set", &url, "--database", "redis"]).expect_code(0);
+    let pasted = r#"{"dotenv": "REDIS_URL=redis://localhost", "deploy": false}"#;
+    let request =
+        Curl::new(format!("{}/v1/apps/shop/variables", platform.dev_json()["api"].as_str().unwrap()));
+    let request = request.method("PATCH").header(&format!("authorization: Bearer {}", platform.token()));
+    let refused = request.header("content-type: application/json").body(pasted).run();
+    assert!(refused.status == 422 && refused.text().contains("would hide the app's own"), "{refused:?}");
     let _deployed = source(&platform, &["deploy"]).expect_code(0);
     assert_eq!(redis("set kept yes\n").trim(), "OK");
     // Not even a new source, which knows nothing of it, takes the database away.

@@ -1,0 +1,185 @@
+//! Finds the variables from which a program takes its connection to a database. Many read `DB_HOST` and its like, and
+//! no URL.
+
+use crate::folder::{Folder, Repository};
+use crate::program::Database;
+use crate::sources::Sources;
+use crate::{python, variables};
+use std::collections::BTreeMap;
+
+/// Words of a name that say nothing about its meaning.
+const FILLERS: &[&str] = &["APP", "PROD", "PRODUCTION", "SQLALCHEMY", "DJANGO", "FLASK"];
+const SQL_WORDS: &[&str] = &["DB", "DATABASE", "SQL", "RDS", "TYPEORM"];
+
+/// The meaning of a variable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionPart {
+    /// All parts, as a URL.
+    Url,
+    /// The address and the database's name, as JDBC takes them.
+    JdbcUrl,
+    /// The server's name.
+    Host,
+    /// The server's port.
+    Port,
+    /// The user that signs in.
+    User,
+    /// That user's password.
+    Password,
+    /// The name of the database within the server.
+    Name,
+    /// The program's word for this kind of server.
+    Driver(&'static str),
+}
+
+/// How a program is told about its database.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConnectionSettings {
+    /// The variables that it reads.
+    pub variables: BTreeMap<String, ConnectionPart>,
+    /// Set if its URLs must name a driver, as in `postgresql+asyncpg`.
+    pub scheme: Option<&'static str>,
+}
+
+impl ConnectionSettings {
+    /// Those of the program in a folder of the repository.
+    #[must_use]
+    pub fn detect(repository: &dyn Repository, folder: &str, database: Database) -> Self {
+        Self::of(&Folder::root(repository).below(folder), database)
+    }
+
+    pub(crate) fn of(folder: &Folder<'_>, database: Database) -> Self {
+        let sources = Sources::read(folder);
+        let names = sources.variables().into_iter().chain(variables::declared_names(folder));
+        let parts = names.filter_map(|name| Some((ConnectionPart::of(&name, database)?, name)));
+        let mut variables: BTreeMap<_, _> = parts.map(|(part, name)| (name, part)).collect();
+        // Without a host, `DB_NAME` may be the file of SQLite.
+        if !variables.values().any(|part| *part == ConnectionPart::Host) {
+            variables.retain(|_, part| *part == ConnectionPart::Url);
+        }
+        variables
+            .extend(of_framework(folder, database).into_iter().map(|(name, part)| (name.to_owned(), part)));
+        Self { variables, scheme: python::url_scheme(folder, &sources, database) }
+    }
+}
+
+/// The variables that a framework reads by itself.
+fn of_framework(folder: &Folder<'_>, database: Database) -> Vec<(&'static str, ConnectionPart)> {
+    use ConnectionPart::{Driver, Host, JdbcUrl, Name, Password, Port, Url, User};
+    let build =
+        folder.first(&["pom.xml", "build.gradle.kts", "build.gradle"]).and_then(|name| folder.read(name));
+    let is_spring = build.is_some_and(|text| text.contains("org.springframework.boot"));
+    match database {
+        Database::Redis if is_spring => vec![("SPRING_DATA_REDIS_URL", Url)],
+        Database::Redis => Vec::new(),
+        _ if is_spring => vec![
+            ("SPRING_DATASOURCE_URL", JdbcUrl),
+            ("SPRING_DATASOURCE_USERNAME", User),
+            ("SPRING_DATASOURCE_PASSWORD", Password),
+        ],
+        _ if folder.has("artisan") => vec![
+            ("DB_CONNECTION", Driver(if database == Database::Mysql { "mysql" } else { "pgsql" })),
+            ("DB_HOST", Host),
+            ("DB_PORT", Port),
+            ("DB_DATABASE", Name),
+            ("DB_USERNAME", User),
+            ("DB_PASSWORD", Password),
+        ],
+        _ => Vec::new(),
+    }
+}
+
+impl ConnectionPart {
+    /// The meaning of a name. One with a word that is unknown here, such as `TEST_DB_HOST`, is of another database.
+    #[must_use]
+    pub fn of(name: &str, database: Database) -> Option<Self> {
+        let (own, driver): (&[&str], _) = match database {
+            Database::Postgres => (&["POSTGRES", "POSTGRESQL", "PG", "PSQL"], "postgres"),
+            Database::Mysql => (&["MYSQL", "MARIADB"], "mysql"),
+            Database::Redis => (&["REDIS"], "redis"),
+        };
+        let is_sql = database != Database::Redis;
+        // `PGHOST` and `MYSQLHOST` have no underscore.
+        let joined = own
+            .iter()
+            .find_map(|word| Some([*word, name.strip_prefix(word).filter(|rest| !rest.contains('_'))?]));
+        let words = joined.map_or_else(|| Vec::from_iter(name.split('_')), Vec::from);
+        let words =
+            Vec::from_iter(words.into_iter().filter(|word| !word.is_empty() && !FILLERS.contains(word)));
+        let is_subject = |word: &&&str| own.contains(word) || (is_sql && SQL_WORDS.contains(word));
+        let subjects = Some(words.iter().take_while(is_subject).count()).filter(|count| *count > 0)?;
+        Some(match words[subjects..].join("_").as_str() {
+            "HOST" | "HOSTNAME" | "SERVER" => Self::Host,
+            "PORT" => Self::Port,
+            "USER" | "USERNAME" | "USER_NAME" => Self::User,
+            "PASSWORD" | "PASS" | "PASSWD" | "PWD" => Self::Password,
+            "NAME" | "DBNAME" if is_sql => Self::Name,
+            "" if is_sql && words.last().is_some_and(|word| ["DB", "DATABASE"].contains(word)) => Self::Name,
+            "URL" | "URI" | "CONNECTION_STRING" | "CONNECTION_URL" | "PRISMA_URL" | "URL_NON_POOLING" => {
+                Self::Url
+            }
+            // That of Go's driver for MySQL is no URL.
+            "DSN" if database == Database::Postgres => Self::Url,
+            "DIALECT" | "TYPE" if is_sql => Self::Driver(driver),
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConnectionPart::*;
+    use super::*;
+    use crate::program::Database::{Mysql, Postgres, Redis};
+    use crate::tests::Files;
+
+    #[test]
+    fn a_name_has_a_meaning_only_if_all_its_words_are_known() {
+        for (name, database, part) in [
+            ("DATABASE__HOSTNAME", Postgres, Some(Host)),
+            ("PGPASSWORD", Postgres, Some(Password)),
+            ("POSTGRES_DB", Postgres, Some(Name)),
+            ("PROD_DB_USERNAME", Mysql, Some(User)),
+            ("MYSQL_DATABASE_HOST", Mysql, Some(Host)),
+            ("MYSQLDATABASE", Mysql, Some(Name)),
+            ("SQLALCHEMY_DATABASE_URI", Postgres, Some(Url)),
+            ("REDIS_PORT", Redis, Some(Port)),
+            ("REDIS_DB", Redis, None),
+            ("DB_HOST", Redis, None),
+            ("MYSQL_HOST", Postgres, None),
+            ("MYSQL_ROOT_PASSWORD", Mysql, None),
+            ("TEST_DATABASE_URL", Postgres, None),
+            ("MONGO_DB_URL", Postgres, None),
+            ("APP_URL", Postgres, None),
+            ("APP_PORT", Postgres, None),
+        ] {
+            assert_eq!(ConnectionPart::of(name, database), part, "{name}");
+        }
+    }
+
+    #[test]
+    fn parts_are_set_only_together_with_a_host() {
+        let names = |files: &[(&str, &str)]| {
+            Vec::from_iter(ConnectionSettings::detect(&Files(files), ".", Mysql).variables.into_keys())
+        };
+        let code = ("db.js", "process.env.DB_NAME, process.env.DB_URL");
+        assert_eq!(names(&[code]), ["DB_URL"]);
+        assert_eq!(names(&[code, (".env.example", "DB_HOST=localhost")]), ["DB_HOST", "DB_NAME", "DB_URL"]);
+        assert!(names(&[("artisan", "")]).contains(&"DB_CONNECTION".to_owned()));
+    }
+
+    #[test]
+    fn the_url_for_sqlalchemy_names_the_driver_that_is_installed() {
+        for (packages, code, database, scheme) in [
+            ("sqlalchemy\nasyncpg\npsycopg2", "create_async_engine(", Postgres, Some("postgresql+asyncpg")),
+            ("sqlmodel\npsycopg[binary]", "", Postgres, Some("postgresql+psycopg")),
+            ("flask-sqlalchemy\npymysql", "", Mysql, Some("mysql+pymysql")),
+            ("sqlalchemy\npsycopg2", "psycopg2.connect(", Postgres, None),
+            ("sqlalchemy\ndjango\npsycopg", "", Postgres, None),
+            ("asyncpg", "", Postgres, None),
+        ] {
+            let files = Files(&[("requirements.txt", packages), ("db.py", code)]);
+            assert_eq!(ConnectionSettings::detect(&files, ".", database).scheme, scheme, "{packages}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Tells whether a `start` script serves in production, and turns it into a command.
+
+use super::package::Package;
+use crate::program::{Program, owned};
+use atoll_import::command_of_line;
+
+/// The beginnings of commands that run a development server.
+const DEVELOPMENT_SERVERS: &[&str] = &[
+    "vite",
+    "astro",
+    "react-scripts",
+    "vue-cli-service",
+    "docusaurus",
+    "eleventy",
+    "parcel",
+    "gatsby",
+    "ng serve",
+    "webpack serve",
+    "webpack-dev-server",
+    "next dev",
+    "nuxt dev",
+    "nest start",
+    "expo start",
+    "npm run dev",
+    "browser-sync",
+    "live-server",
+    "lite-server",
+    "gulp",
+    "craco start",
+    "react-app-rewired start",
+];
+/// Packages that reload the pages of a site during development.
+const RELOADERS: &[&str] = &["browser-sync", "live-server", "lite-server"];
+/// Maximum scripts that call each other.
+const DEPTH_MAX: usize = 4;
+
+/// The `start` script, unless it is for development. `has_server`: the package uses a framework for servers.
+pub(super) fn production_script<'p>(package: &'p Package<'_>, has_server: bool) -> Option<&'p str> {
+    // A script of the package's own may start the reloader.
+    let only_reloads = !has_server && !package.needs_any() && RELOADERS.iter().any(|name| package.uses(name));
+    let line = package.script("start").filter(|_| !only_reloads)?;
+    let called = |line: &str| match &words(line)[..] {
+        ["npm" | "yarn" | "pnpm", "run", name, ..] | ["yarn" | "pnpm", name, ..] => package.script(name),
+        _ => None,
+    };
+    let mut lines = std::iter::successors(Some(line), |line| called(line)).take(DEPTH_MAX);
+    (!lines.any(is_development_server)).then_some(line)
+}
+
+/// The words of a line's last command, which is the server, without those that only launch it.
+fn words(line: &str) -> Vec<&str> {
+    let command = line.rsplit(['&', ';']).find(|command| !command.trim().is_empty()).unwrap_or(line);
+    let words = command.split_whitespace();
+    let words = words.skip_while(|word| ["cross-env", "npx"].contains(word) || word.contains('='));
+    words.map(|word| word.trim_start_matches("@11ty/")).collect()
+}
+
+fn is_development_server(line: &str) -> bool {
+    let words = words(line);
+    DEVELOPMENT_SERVERS.iter().any(|start| words.starts_with(&Vec::from_iter(start.split(' '))))
+}
+
+/// Without npm in between, signals reach the program directly.
+pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
+    let mut command = command_of_line(line);
+    let words = Vec::from_iter(command.run.iter().map(String::as_str));
+    // A watcher restarts the server when it writes a file, and stays after a crash.
+    let unwatched = match words[..] {
+        ["nodemon"] => package
+            .main()
+            .filter(|main| !main.ends_with(".ts"))
+            .map(|main| owned(&["node", &atoll_import::literal(main)])),
+        ["nodemon", file] if !file.ends_with(".ts") && !file.starts_with('-') => Some(owned(&["node", file])),
+        ["nodemon", .., file]
+            if file.ends_with(".js")
+                && words.iter().all(|word| !["--exec", "-x", "-r", "--require"].contains(word)) =>
+        {
+            Some(owned(&["node", file]))
+        }
+        [runner @ "tsx", "watch", file] | [runner @ "node", "--watch", file] => Some(owned(&[runner, file])),
+        _ => None,
+    };
+    if package.script("prestart").is_some() || line.contains("npm_") {
+        program.run = owned(&["npm", "start"]);
+    } else {
+        program.run = unwatched.unwrap_or(std::mem::take(&mut command.run));
+        program.env.extend(command.env);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let package = |text| ("package.json", text);
+        let reloader = r#"{"scripts":{"start":"npm run build && node start.js"},"devDependencies":{"browser-sync":"2"}}"#;
+        let nested = r#"{"scripts":{"start":"yarn serve","serve":"A=b vite","build":"a"},"dependencies":{"vite":"7"}}"#;
+        check(&[
+            (&[package(reloader), ("dist/index.html", "")], &["static = \"dist\""]),
+            (&[package(nested)], &["static = \"dist\""]),
+            (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),
+            (&[package(r#"{"scripts":{"start":"nodemon -e js,ejs a.js"}}"#)], &[r#"["node", "a.js"]"#]),
+            (&[package(r#"{"scripts":{"start":"nodemon"},"main":"a.js"}"#)], &[r#"["node", "a.js"]"#]),
+            (&[package(r#"{"scripts":{"start":"tsx watch a.ts"}}"#)], &[r#"["tsx", "a.ts"]"#]),
+        ]);
+    }
+}
