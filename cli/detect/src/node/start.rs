@@ -62,7 +62,7 @@ fn is_development_server(line: &str) -> bool {
 
 /// Without npm in between, signals reach the program directly.
 pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
-    let mut command = command_of_line(line);
+    let command = command_of_line(line);
     let words = Vec::from_iter(command.run.iter().map(String::as_str));
     // A watcher restarts the server when it writes a file, and stays after a crash.
     let unwatched = match words[..] {
@@ -83,7 +83,7 @@ pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
     if package.script("prestart").is_some() || line.contains("npm_") {
         program.run = owned(&["npm", "start"]);
     } else {
-        program.run = unwatched.unwrap_or(std::mem::take(&mut command.run));
+        program.run = unwatched.unwrap_or(command.run);
         program.env.extend(command.env);
     }
 }

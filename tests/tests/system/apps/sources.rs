@@ -227,7 +227,7 @@ fn a_database_keeps_its_data_through_pushes() {
     let request =
         Curl::new(format!("{}/v1/apps/shop/variables", platform.dev_json()["api"].as_str().unwrap()));
     let request = request.method("PATCH").header(&format!("authorization: Bearer {}", platform.token()));
-    let refused = request.header("content-type: application/json").body(pasted).run();
+    let refused = request.header("content-type: application/json").arguments(["--data", pasted]).run();
     assert!(refused.status == 422 && refused.text().contains("would hide the app's own"), "{refused:?}");
     let _deployed = source(&platform, &["deploy"]).expect_code(0);
     assert_eq!(redis("set kept yes\n").trim(), "OK");
