@@ -5,6 +5,7 @@
 pub(crate) mod accept;
 pub(crate) mod addresses;
 pub(crate) mod advertise;
+pub(crate) mod aliases;
 pub(crate) mod builds;
 pub(crate) mod cancel;
 pub(crate) mod capacity;

@@ -50,7 +50,7 @@ impl Outbound {
             egress: RefCell::new(Rc::new(Egress::of(&own, &SidecarState::default()))),
             own,
             address: OnceCell::new(),
-            aliases: RefCell::default(),
+            aliases: OnceCell::new(),
             admissions: Admissions::new(requests_max),
             metrics,
             telemetry,
@@ -68,10 +68,7 @@ impl Outbound {
         if let Ok(address) = crate::state::mesh_address(state).to_string().parse() {
             self.caller.address.get_or_init(|| address);
         }
-        // While the host knows no policy, the last names still hold.
-        if let Some(policy) = &state.policy {
-            self.caller.aliases.borrow_mut().clone_from(&policy.aliases);
-        }
+        self.caller.aliases.get_or_init(|| state.aliases.clone());
         let egress = Egress::of(&self.caller.own, state);
         if !self.caller.egress.borrow().is_same(&egress) {
             *self.caller.egress.borrow_mut() = Rc::new(egress);

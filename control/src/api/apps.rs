@@ -262,6 +262,14 @@ pub(super) async fn deploy(
         None => Vec::new(),
     };
     warnings.extend(api.store.read(|store| crate::apps::variables::apply(store, &caller.org, &mut compiled)));
+    crate::apps::aliases::apply(&mut compiled)?;
+    if let Some(only) = options.service.as_ref().filter(|_| !options.intermediate) {
+        warnings.extend(
+            api.store.read(|store| {
+                crate::apps::aliases::partial_deploy_warning(store, &caller.org, &compiled, only)
+            }),
+        );
+    }
     warnings.extend(default_warnings);
     warnings
         .extend(api.store.read(|store| quotas::volumes::apply_default(store, &caller.org, &mut compiled)));

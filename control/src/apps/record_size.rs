@@ -4,7 +4,6 @@ use atoll_model::names::NAME_BYTES_MAX;
 use atoll_model::{AllowRule, CallTarget, Protocol, ServiceSpec};
 use atoll_wire::Message;
 use atoll_wire::record;
-use std::collections::BTreeMap;
 
 /// Maximum bytes of a record that come from the specification. Gossip accepts 64 KiB; names and ids take up the rest.
 pub(super) const RECORD_BYTES_MAX: usize = 62 * 1024;
@@ -23,13 +22,12 @@ pub(super) fn placement_bytes(spec: &ServiceSpec) -> usize {
 }
 
 /// The maximum size of the record that says who may call the service, in bytes.
-pub(super) fn policy_bytes(spec: &ServiceSpec, aliases: &BTreeMap<String, String>) -> usize {
+pub(super) fn policy_bytes(spec: &ServiceSpec) -> usize {
     let rule = |rule: &AllowRule| record::AllowRule {
         from: rule.from.iter().map(|_| "x".repeat(CLUSTER_BYTES_MAX)).collect(),
         http: rule.http.iter().map(ToString::to_string).collect(),
         grpc: rule.grpc.iter().map(ToString::to_string).collect(),
     };
     let allow = spec.allow.iter().map(rule).collect();
-    record::RegionCluster { allow, aliases: aliases.clone(), ..record::RegionCluster::default() }
-        .encoded_len()
+    record::RegionCluster { allow, ..record::RegionCluster::default() }.encoded_len()
 }

@@ -39,7 +39,7 @@ pub(crate) fn publish(
     org: &OrgName,
     app: &AppName,
 ) -> Result<PublishedVersions, StoreError> {
-    let (mut services, mut unpublished) = (Vec::new(), Vec::new());
+    let mut services = Vec::new();
     let mut specs = BTreeMap::new();
     let deploy = latest_deploy(change, org, app);
     let is_unscrubbed =
@@ -55,14 +55,10 @@ pub(crate) fn publish(
             }
             None => {
                 change.undesire(Kind::CLUSTER, "", &service.cluster.to_string());
+                region_cluster(change, context, &service, None);
                 forget_virtual_hosts(change, &service, 0);
-                unpublished.push(service);
             }
         }
-    }
-    let aliases = atoll_model::aliases::targets(&specs);
-    for service in &unpublished {
-        region_cluster(change, context, service, None, &aliases);
     }
     let names = HostNames::served(change, &context.zone, (org, app), deploy.as_ref(), &specs);
     undone_rules::prune(change, org, app)?;
@@ -100,9 +96,7 @@ pub(crate) fn publish(
         let has_name = names.of(name).next().is_some();
         let is_public = is_open(&revision.spec, has_name || reached.contains(name));
         newest = newest.max(cluster(change, &context.zone, service, revision, is_public));
-        for (region, version) in
-            region_cluster(change, context, service, Some((revision, is_public)), &aliases)
-        {
+        for (region, version) in region_cluster(change, context, service, Some((revision, is_public))) {
             let of_region = regions.entry(region).or_insert(version);
             *of_region = version.max(*of_region);
         }

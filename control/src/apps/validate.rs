@@ -1,7 +1,6 @@
 //! Checks an app before anything changes. The client checks the manifest; these checks apply to every caller of the
 //! API.
 
-mod aliases;
 mod egress;
 mod hosts;
 mod images;
@@ -16,7 +15,7 @@ pub(crate) use ineffective::{ineffective_settings, unused_hosts};
 
 use super::Context;
 use super::fault::Fault;
-use super::record_size::{RECORD_BYTES_MAX, placement_bytes};
+use super::record_size::{RECORD_BYTES_MAX, placement_bytes, policy_bytes};
 use crate::apps::effect::standing;
 use crate::apps::host_names::domain_of;
 use crate::state::store::Change;
@@ -64,7 +63,6 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
         let message = format!("`{name}` would wait for itself: take one entry of that cycle out");
         faults.add(format!("services.{name}.release_after"), message);
     }
-    aliases::check(app, &mut faults);
     images::check_calls(app, &mut faults);
     shared_volumes::check(app, &mut faults);
     hosts::check(&app.hosts, &mut faults);
@@ -253,11 +251,14 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     if spec.calls.len() > CALLS_MAX {
         faults.add(at("calls"), format!("a service calls at most {CALLS_MAX} others"));
     }
-    // Gossip drops records that are too large.
-    let bytes = placement_bytes(spec);
-    if !spec.calls.is_empty() && bytes > RECORD_BYTES_MAX {
-        let most = RECORD_BYTES_MAX / 1024;
-        faults.add(at("calls"), format!("with it the service has {bytes} bytes; at most {most} KiB fit"));
+    // Gossip drops records that are too large. For `allow`, that would leave the previous rules in force.
+    let (calls, rules) = (!spec.calls.is_empty(), !spec.allow.is_empty());
+    for (field, has, bytes) in [("calls", calls, placement_bytes(spec)), ("allow", rules, policy_bytes(spec))]
+    {
+        if has && bytes > RECORD_BYTES_MAX {
+            let most = RECORD_BYTES_MAX / 1024;
+            faults.add(at(field), format!("with it the service has {bytes} bytes; at most {most} KiB fit"));
+        }
     }
 }
 

@@ -174,6 +174,7 @@ pub(super) fn read(
         mounted_secrets: env.mounted_secrets,
         compose_inputs: Default::default(),
         app_variables: Vec::new(),
+        app_aliases: BTreeMap::new(),
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),

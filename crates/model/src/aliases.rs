@@ -1,11 +1,9 @@
 //! Further DNS names of services, which resolve within their app (decision 124).
 
 use crate::spec::is_hostname;
-use crate::{ServiceName, ServiceSpec};
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Maximum aliases of an app. The record of each of its services has them all.
+/// Maximum aliases of an app. The revision of each of its services has them all.
 pub const ALIASES_MAX: usize = 128;
 
 /// The reason why a name can't be an alias, if there is one.
@@ -23,17 +21,6 @@ pub fn fault(alias: &str) -> Option<&'static str> {
         .then_some("`SERVICE.APP.internal` and `host.internal` are the platform's: choose another name")
 }
 
-/// The service of each alias. While a deploy moves a name, a service's own name wins, and then the first service.
-#[must_use]
-pub fn targets(services: &BTreeMap<ServiceName, ServiceSpec>) -> BTreeMap<String, String> {
-    let is_free =
-        |alias: &&String| !alias.parse().is_ok_and(|name: ServiceName| services.contains_key(&name));
-    let entries = services.iter().rev().flat_map(|(name, spec)| {
-        spec.aliases.iter().filter(is_free).map(move |alias| (alias.clone(), name.to_string()))
-    });
-    entries.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,17 +35,5 @@ mod tests {
             assert!(fault(alias).is_some(), "{alias}");
         }
         assert!(fault("db.shop.internal").is_some() && fault("host.internal").is_some());
-    }
-
-    #[test]
-    fn an_alias_hides_no_service() {
-        let service = |name: &str, aliases: &[&str]| {
-            let aliases = aliases.iter().map(ToString::to_string).collect();
-            (name.parse().unwrap(), ServiceSpec { aliases, ..ServiceSpec::default() })
-        };
-        let services = [service("a", &["b", "both"]), service("b", &["both", "my_b"])].into();
-        let expected =
-            [("both", "a"), ("my_b", "b")].map(|(alias, name)| (alias.to_owned(), name.to_owned()));
-        assert_eq!(targets(&services), expected.into());
     }
 }

@@ -246,6 +246,9 @@ pub struct ServiceSpec {
     /// Further names by which the app's instances and jobs resolve it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub aliases: BTreeSet<String>,
+    /// The aliases that its instances and jobs resolve, each with its service. Control fills this in.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub app_aliases: BTreeMap<String, crate::ServiceName>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.

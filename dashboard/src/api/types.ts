@@ -2893,6 +2893,8 @@ export type ServiceSpec = {
   aliases?: string[];
   /** The callers that it accepts. A change replaces no instance, since this is not part of what runs. */
   allow?: AllowRule[];
+  /** The aliases that its instances and jobs resolve, each with its service. Control fills this in. */
+  app_aliases?: Record<string, ServiceName>;
   /** What the main port speaks, if `protocol` is `tcp`. */
   app_protocol?: AppProtocol | null;
   /** The secrets `env.NAME` of the app's variables that it gets, which override its other variables. Control fills this in. */

@@ -56,6 +56,12 @@ impl SidecarHandle {
                 .map(|protocol| protocol.as_str().to_owned())
                 .unwrap_or_default(),
             hostname: saved.hostname(),
+            aliases: saved
+                .spec
+                .app_aliases
+                .iter()
+                .map(|(alias, to)| (alias.clone(), to.to_string()))
+                .collect(),
             egress: saved.spec.egress.iter().map(ToString::to_string).collect(),
             egress_inspected: saved.spec.egress_inspected.iter().map(Into::into).collect(),
             egress_guard: Some(context.config.egress_guard(saved.build.is_some())),

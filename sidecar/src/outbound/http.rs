@@ -33,7 +33,7 @@ pub(crate) struct Caller {
     /// The value of [`headers::CALLER_ADDRESS`].
     pub(crate) address: OnceCell<http::HeaderValue>,
     /// The service of each alias in the instance's app.
-    pub(crate) aliases: RefCell<BTreeMap<String, String>>,
+    pub(crate) aliases: OnceCell<BTreeMap<String, String>>,
     /// Limits concurrent calls, and with them the memory of their bodies.
     pub(crate) admissions: Admissions,
     pub(crate) metrics: ProxyMetrics,
@@ -92,10 +92,7 @@ impl Caller {
 
     /// The service that a host is an alias of, also with the search domain after it.
     pub(crate) fn alias_target(&self, host: &str) -> Option<MeshName> {
-        let aliases = self.aliases.borrow();
-        if aliases.is_empty() {
-            return None;
-        }
+        let aliases = self.aliases.get().filter(|aliases| !aliases.is_empty())?;
         let (host, domain) = (host.to_ascii_lowercase(), format!(".{}.internal", self.own.app));
         let host = host.strip_suffix('.').unwrap_or(&host);
         // With dots before the search domain, it is the name of a region or an instance.

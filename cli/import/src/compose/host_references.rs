@@ -44,6 +44,11 @@ struct Context {
 /// The addresses with a host in the variables, commands, checks and mounted files of a service.
 pub(super) fn calls(draft: &Draft, host: &str) -> Vec<Address> {
     let (env, mut all) = (&draft.service.env, find(&draft.mounted_text, host, Context::default()));
+    // In nginx's `proxy_pass http://NAME`, an upstream of that name hides the host.
+    let mut upstreams = draft.mounted_text.split("upstream").skip(1);
+    if upstreams.any(|rest| rest.split('{').next().is_some_and(|name| name.trim() == host)) {
+        all.retain(|address| !address.is_http || address.port != Some(80));
+    }
     for variable in env {
         let Setting::Text(text) = &variable.value else { continue };
         let upper = variable.name.to_uppercase();

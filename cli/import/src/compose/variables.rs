@@ -28,6 +28,8 @@ pub(super) struct Variables<'a> {
     pub(super) secrets: SecretTable,
     /// The inputs of the service that is being read: see [`atoll_model::ServiceSpec::compose_inputs`].
     pub(super) used: BTreeSet<String>,
+    /// Compose itself sets `COMPOSE_PROJECT_NAME` to this.
+    pub(super) project_name: Option<String>,
     filled_bytes: usize,
 }
 
@@ -55,7 +57,7 @@ enum Part {
 impl<'a> Variables<'a> {
     pub(super) fn new(folder: &'a dyn SourceFolder, deployed: Option<&'a DeployedApp>) -> Self {
         let (defined, local, secrets, used) = Default::default();
-        Self { folder, deployed, defined, local, secrets, used, filled_bytes: 0 }
+        Self { folder, deployed, defined, local, secrets, used, project_name: None, filled_bytes: 0 }
     }
 
     /// A variable that configures Compose itself, such as `COMPOSE_PROFILES`.
@@ -174,6 +176,9 @@ impl<'a> Variables<'a> {
                 }
                 false => self.secrets.reveal(&value),
             };
+        }
+        if name == "COMPOSE_PROJECT_NAME" && self.project_name.is_some() {
+            return self.project_name.clone();
         }
         // Before any default: a deploy from a machine without `.env` must not reset a password.
         let deployed = self.deployed?;

@@ -267,6 +267,25 @@ fn every_name_of_a_service_becomes_an_alias_and_no_value_changes() {
 }
 
 #[test]
+fn the_project_s_name_is_a_variable() {
+    let text = "name: my_shop\nservices: { kv: { image: a, container_name: '${COMPOSE_PROJECT_NAME}_kv' } }";
+    assert_eq!(Vec::from_iter(&service(&deployed(text, &[]).0, "kv").aliases), ["my_shop_kv"]);
+}
+
+#[test]
+fn an_upstream_of_nginx_is_no_address() {
+    let text = "services:
+  proxy: { image: a, ports: ['80:80'], volumes: ['./a.conf:/a.conf:ro'] }
+  web: { image: b }
+  app: { image: c, container_name: my_app }
+";
+    let settings = "upstream web{ server unix:/s; }\nupstream app {\n server my_app:8000; }\n\
+                    proxy_pass http://web; proxy_pass http://app/;";
+    let (manifest, _) = deployed(text, &[("a.conf", settings)]);
+    assert_eq!(["web", "app"].map(|name| port(&manifest, name).0), [None, Some(8000)]);
+}
+
+#[test]
 fn an_alias_of_two_services_stops_a_deploy_if_it_is_called() {
     let text = "services:
   one: { image: a, networks: { default: { aliases: [db] } } }

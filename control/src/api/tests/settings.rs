@@ -93,6 +93,7 @@ fn is_read(field: &str, spec: &ServiceSpec) -> bool {
     let has_requests = spec.protocol != Protocol::None;
     match field.split('.').collect::<Vec<_>>().as_slice() {
         ["regions" | "protocol" | "labels" | "telemetry" | "schedule", ..] => true,
+        ["aliases", ..] => !is_job,
         ["endpoints" | "catalogs" | "endpoint_tls", ..] => is_external,
         ["public" | "primary" | "allow" | "listeners" | "traffic", ..] => has_requests,
         ["limits", "concurrency", "auto"] => spec.protocol.is_http() && !is_external,

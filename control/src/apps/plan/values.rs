@@ -40,6 +40,12 @@ pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -
             let changes = added.chain(old.difference(&new).map(|name| format!("{name} removed")));
             format!("app variables {}", Vec::from_iter(changes).join(", "))
         }
+        "app aliases" => {
+            let texts = |spec: &ServiceSpec| {
+                spec.app_aliases.iter().map(|(alias, to)| (alias.clone(), to.to_string())).collect()
+            };
+            format!("app aliases {}", entries(&texts(old), &texts(new)))
+        }
         "labels" => format!("labels {}", entries(&old.labels, &new.labels)),
         "image" => format!("image {} -> {}", image(old), image(new)),
         "run" => format!("run {} -> {}", command(&old.run), command(&new.run)),

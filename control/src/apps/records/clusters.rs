@@ -10,7 +10,7 @@ use atoll_model::{
     AllowRule, Bundle, ClusterName, Kind, Listener, RegionName, RequestLimits, SecretName, ServiceSpec,
 };
 use atoll_wire::record;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Regions where instances of the service may run. Until a deploy has ended, these include the previous revision's.
 fn regions_of(change: &Change<'_>, service: &Service, revision: &Revision) -> BTreeSet<RegionName> {
@@ -95,14 +95,9 @@ pub(super) fn region_cluster(
     context: &Context,
     service: &Service,
     revision: Option<(&Revision, bool)>,
-    aliases: &BTreeMap<String, String>,
 ) -> Vec<(RegionName, u64)> {
     let name = service.cluster.to_string();
-    // A release command needs the aliases too, and runs before its revision is published.
-    let target = target_of(change, service).filter(|_| !aliases.is_empty());
-    let revision = revision.or_else(|| Some((target.as_ref()?, false)));
-    let mut regions = revision.map(|(revision, _)| regions_of(change, service, revision)).unwrap_or_default();
-    regions.extend(target.iter().flat_map(|target| regions_of(change, service, target)));
+    let regions = revision.map(|(revision, _)| regions_of(change, service, revision)).unwrap_or_default();
     for region in context.regions.all().iter().filter(|region| !regions.contains(*region)) {
         change.undesire(Kind::REGION_CLUSTER, region.as_str(), &name);
     }
@@ -120,7 +115,6 @@ pub(super) fn region_cluster(
         sleep_after_ms: 0,
         balance: balance_of(revision),
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
-        aliases: aliases.clone(),
     };
     let mut desire = |region: RegionName| {
         let may_sleep = revision.spec.regions.get(&region).is_some_and(|scale| scale.min == 0);
@@ -227,17 +221,11 @@ fn allow_rule(rule: &AllowRule, called: &ClusterName) -> record::AllowRule {
 /// Publishes again what the hosts of each region must know about services. This updates a store that was written before
 /// these records existed; otherwise nothing changes.
 pub(crate) fn publish_region_clusters(change: &mut Change<'_>, context: &Context) {
-    let all = change.list::<Service>("");
-    for services in all.chunk_by(|a, b| (&a.cluster.org, &a.cluster.app) == (&b.cluster.org, &b.cluster.app))
-    {
-        let spec_of = |one: &Service| Some((one.cluster.service.clone(), target_of(change, one)?.spec));
-        let aliases = atoll_model::aliases::targets(&services.iter().filter_map(spec_of).collect());
-        for service in services {
-            let revision = target_of(change, service);
-            let ClusterName { org, app, service: name } = &service.cluster;
-            let is_routed = routes::hosts_of(change, org, app).reached().contains(name);
-            let revision = revision.as_ref().map(|revision| (revision, is_open(&revision.spec, is_routed)));
-            region_cluster(change, context, service, revision, &aliases);
-        }
+    for service in change.list::<Service>("") {
+        let revision = target_of(change, &service);
+        let ClusterName { org, app, service: name } = &service.cluster;
+        let is_routed = routes::hosts_of(change, org, app).reached().contains(name);
+        let revision = revision.as_ref().map(|revision| (revision, is_open(&revision.spec, is_routed)));
+        region_cluster(change, context, &service, revision);
     }
 }

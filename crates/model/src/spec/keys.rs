@@ -544,6 +544,7 @@ pub static INHERITED: &[ServiceKey] = service_keys! {
     "folder" { restarts: fields!(working_dir), }
     "program" { restarts: fields!(program), }
     "app variables" { restarts: fields!(app_variables), }
+    "app aliases" { restarts: fields!(app_aliases), }
     "compose inputs" { adjusts: fields!(compose_inputs), }
     "allow" { adjusts: fields!(allow), }
     "tcp" { adjusts: fields!(listeners => |spec| spec.listeners.iter().filter(|one| !one.udp).collect::<Vec<_>>()), }

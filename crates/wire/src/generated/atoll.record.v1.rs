@@ -1051,12 +1051,6 @@ pub struct RegionCluster {
     pub port: u32,
     #[prost(message, repeated, tag = "12")]
     pub ports: ::prost::alloc::vec::Vec<NamedPort>,
-    /// The aliases of all services of its app, each with the name of its service.
-    #[prost(btree_map = "string, string", tag = "13")]
-    pub aliases: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowRule {

@@ -107,6 +107,12 @@ pub struct SidecarState {
     /// Loopback port of the xDS server; 0: none.
     #[prost(uint32, tag = "38")]
     pub xds_port: u32,
+    /// Further names of the app's services, each with the name of its service.
+    #[prost(btree_map = "string, string", tag = "39")]
+    pub aliases: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IsolatedNetwork {

@@ -58,16 +58,16 @@ port  = "admin"
 "#;
 
 #[test]
-fn aliases_resolve_in_instances_and_release_commands_and_change_without_a_restart() {
+fn aliases_resolve_in_instances_and_release_commands_and_change_with_their_revisions() {
     require!("basics", "root", "namespaces", "dig");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
-    let manifest = |aliases: &str| {
+    let manifest = |aliases: &str, command: &str| {
         let text = format!(
             r#"manifest = 2
 app = "forge"
 
 [service.web]
-run             = ["sleep", "3600"]
+run             = [{command}]
 port            = false
 region          = "cdg"
 release_command = ["curl", "-fsS", "http://my_api:3000"]
@@ -82,7 +82,8 @@ aliases = [{aliases}]
         );
         platform.manifest("forge", &text)
     };
-    platform.deploy(&manifest(r#""my_api", "Old", "api.example.com""#));
+    let sleeps = r#""sleep", "3600""#;
+    platform.deploy(&manifest(r#""my_api", "Old", "api.example.com""#, sleeps));
 
     let atoll = platform.atoll();
     let address = |name: &str| exec(&atoll, "forge", &["dig", "+short", "+search", name]);
@@ -93,10 +94,16 @@ aliases = [{aliases}]
         exec(&atoll, "forge", &["curl", "-fsS", &format!("http://{alias}:3000")]);
     }
 
-    platform.deploy(&manifest(r#""my_api", "new""#));
-    assert_eq!((address("new.forge.internal"), address("old.forge.internal")), (expected, String::new()));
+    // A failed deploy leaves the instance, and with it its names.
+    let _failed = atoll.run_in(&manifest(r#""my_api", "new""#, r#""false""#), &["deploy"]).expect_code(3);
     assert_eq!(exec(&atoll, "forge", &["hostname"]), hostname);
-    let refused = atoll.run_in(&manifest(r#""my_api", "web""#), &["deploy"]);
+    assert_eq!((address("old"), address("new.forge.internal")), (expected.clone(), String::new()));
+
+    platform.deploy(&manifest(r#""my_api", "new""#, sleeps));
+    wait_until("the old instance has ended", SOON, || platform.instances("forge").len() == 2);
+    assert_eq!((address("new.forge.internal"), address("old.forge.internal")), (expected, String::new()));
+    assert_ne!(exec(&atoll, "forge", &["hostname"]), hostname, "its connections must not outlast a name");
+    let refused = atoll.run_in(&manifest(r#""my_api", "web""#, sleeps), &["deploy"]);
     assert!(refused.stderr.contains("`web` already leads to `web`"), "{}", refused.stderr);
 }
 
