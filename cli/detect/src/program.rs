@@ -185,7 +185,8 @@ impl Program {
     pub(crate) fn in_container(mut self) -> Self {
         let Some(image) = self.runtime.as_ref().map(|runtime| runtime.image.clone()) else { return self };
         self.build_mut().image = Some(image);
-        // The image gets further runtimes from `image_setup`.
+        // The image has its own libraries, and gets further runtimes from `image_setup`.
+        self.build_mut().packages.clear();
         let own = self.runtime.as_ref().map(|runtime| runtime.name);
         self.build_mut().runtime.retain(|name, _| Some(name.as_str()) == own);
         if !self.image_setup.is_empty() {

@@ -36,6 +36,8 @@ const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Redis, &["redis", "django-redis", "rq"]),
 ];
 
+/// Packages without wheels, and the library against which each is compiled.
+const COMPILED: &[(&str, &str)] = &[("psycopg2", "libpq"), ("mysqlclient", "mariadb-connector-c")];
 /// Packages that call a program or a library which pip does not install, and its name.
 const SYSTEM_PACKAGES: &[(&str, &str)] = &[
     ("pycairo", "cairo"),
@@ -107,8 +109,12 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         format!("note: it gets Python {version}, the last one for its pinned version of {package}; `.python-version` names another")
     }));
     let version = RELEASES.named(named.into_iter().chain([inferred.map(|(version, _)| version)]));
-    // These have no wheels, and need a compiler and the database's headers.
-    let variant = if packages.has("psycopg2") || packages.has("mysqlclient") { "" } else { "-slim" };
+    let libraries =
+        Vec::from_iter(COMPILED.iter().filter(|(name, _)| packages.has(name)).map(|(_, library)| *library));
+    if !libraries.is_empty() {
+        program.build_mut().packages = owned(&[&["c-compiler", "pkg-config"], &libraries[..]].concat());
+    }
+    let variant = if libraries.is_empty() { "-slim" } else { "" };
     let program = program.runtime("python", &version.required, format!("python:{}{variant}", version.tag));
     Some(program.variable("PYTHONUNBUFFERED", "1").drivers(DRIVERS, |name| packages.has(name)))
 }
@@ -322,6 +328,10 @@ mod tests {
             ),
             (&[FLASK], &["pip install flask gunicorn"]),
             (
+                &[FLASK, ("requirements.txt", "psycopg2==2.9.3")],
+                &[r#"["c-compiler", "pkg-config", "libpq"]"#],
+            ),
+            (
                 &[("shop/__init__.py", FLASK.1), ("startup.py", "from shop.web import app")],
                 &["\"startup:app\""],
             ),
@@ -350,7 +360,10 @@ mod tests {
         ]);
         check_with(
             ContainerEngine::Present,
-            &[(&[FLASK, (".python-version", "3.13")], &["python:3.13-slim", "0.0.0.0:$PORT"])],
+            &[
+                (&[FLASK, (".python-version", "3.13")], &["python:3.13-slim", "0.0.0.0:$PORT"]),
+                (&[FLASK, ("requirements.txt", "psycopg2")], &["\"python:3.12\"", "!packages"]),
+            ],
         );
     }
 }

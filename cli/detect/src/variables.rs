@@ -122,7 +122,8 @@ fn optional_note(source: &str, names: &[String]) -> Option<String> {
 }
 
 fn is_own_key(name: &str) -> bool {
-    let ends = ["SECRET", "SECRET_KEY", "SECRET_KEY_BASE", "JWT_KEY", "JWT_SECRET_TOKEN", "SESSION_KEY"];
+    let ends =
+        ["SECRET", "SECRET_KEY", "SECRET_KEY_BASE", "APP_KEY", "JWT_KEY", "JWT_SECRET_TOKEN", "SESSION_KEY"];
     let is_own = |word: &str| word.is_empty() || OWN_KEY_PREFIXES.contains(&word);
     ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(|prefix| prefix.split('_').all(is_own))
 }

@@ -13,7 +13,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Packages that only a build needs.
-const BUILD_TOOLS: [&str; 6] = ["c-compiler", "cxx-compiler", "make", "pkg-config", "cmake", "ninja"];
+const BUILD_TOOLS: [&str; 7] =
+    ["binutils", "c-compiler", "cxx-compiler", "make", "pkg-config", "cmake", "ninja"];
 
 /// How conda-forge has a runtime.
 struct Distribution {
@@ -113,6 +114,10 @@ fn partition<'a>(recipe: &'a BuildRecipe, missing: Vec<Requirement<'a>>) -> (Sel
     let companions = missing.iter().flat_map(|one| one.distribution.companions).copied();
     for package in recipe.packages.iter().map(String::as_str).chain(companions) {
         if is_site || is_build_tool(package) { &mut tools } else { &mut shipped }.packages.push(package);
+    }
+    // Build scripts call `ar` by that name, which the compiler's package does not install.
+    if tools.packages.contains(&"c-compiler") && !tools.packages.contains(&"binutils") {
+        tools.packages.push("binutils");
     }
     for one in missing {
         if is_site || one.distribution.is_compiler { &mut tools } else { &mut shipped }.runtimes.push(one);

@@ -30,6 +30,7 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
         folders.find_map(|name| folder.below(&name).read("wsgi.py").map(|code| (name, code)))?;
     // Where the two differ, manage.py has the settings for development.
     let settings = settings_module(&wsgi).unwrap_or(of_manage);
+    let settings = production_module(folder, &settings).unwrap_or(settings);
     let code = settings_code(folder, &settings);
     for name in ["django", "gunicorn", "whitenoise"] {
         packages.require(name);
@@ -90,6 +91,14 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
 fn settings_module(code: &str) -> Option<String> {
     let after = code.split("DJANGO_SETTINGS_MODULE").skip(1);
     after.filter_map(|rest| rest.split(['"', '\'']).nth(2)).find(|name| is_module(name)).map(str::to_owned)
+}
+
+/// The module for production in a package of settings that is itself empty.
+fn production_module(folder: &Folder<'_>, package: &str) -> Option<String> {
+    let folder = folder.below(&package.replace('.', "/"));
+    folder.read("__init__.py").filter(|code| code.trim().is_empty())?;
+    let file = folder.first(&["production.py", "prod.py"])?;
+    Some(format!("{package}.{}", file.trim_end_matches(".py")))
 }
 
 fn is_module(name: &str) -> bool {
@@ -163,6 +172,10 @@ mod tests {
                     "DB_PORT = \"0\"",
                     "\nDEBUG = \"0\"",
                 ],
+            ),
+            (
+                &[manage, wsgi, ("shop/settings/__init__.py", ""), ("shop/settings/prod.py", "")],
+                &["from shop.settings.prod import"],
             ),
             (
                 &[manage, production, base],

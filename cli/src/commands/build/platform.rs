@@ -11,7 +11,7 @@ use atoll_api_types::builds::{BuildRequest, BuildView};
 use atoll_api_types::decode;
 use atoll_api_types::jobs::{JobReport, JobView};
 use atoll_manifest::{Build, Manifest};
-use atoll_model::build::{BuildRecipe, BuildResult, SERVICE};
+use atoll_model::build::{BuildResult, SERVICE};
 use atoll_model::{Bundle, ServiceName};
 use http::Method;
 use serde_json::json;
@@ -69,11 +69,11 @@ async fn build_one(
     (service, build): (&ServiceName, &Build),
     options: BuildOptions,
 ) -> Outcome<Option<BuildResult>> {
-    let (source, _scratch) = source::pack(manifest, service, build, options.is_pushed).await?;
+    let (source, recipe, _scratch) = source::pack(manifest, service, build, options.is_pushed).await?;
     let request = BuildRequest {
         service: service.clone(),
         source: Bundle { digest: source.list.digest().to_string(), size: source.list.size() },
-        recipe: BuildRecipe { site: manifest.sites.get(service).cloned(), ..build.recipe() },
+        recipe,
         regions: manifest
             .services
             .get(service)

@@ -7,19 +7,25 @@ use crate::out;
 use atoll_bundle::{PackedBundle, SourceRules, pack_source};
 use atoll_manifest::{Build, Manifest};
 use atoll_model::ServiceName;
-use atoll_model::build::SOURCE_FOLDER;
-use std::path::Path;
+use atoll_model::build::{BuildRecipe, SOURCE_FOLDER};
+use std::path::{Component, Path};
 
-/// Returns the bundle, and the folder that has its generated Dockerfile.
+/// Maximum files that a warning names.
+const NAMED_MAX: usize = 8;
+/// Maximum links that a build makes again: its command has a limited length.
+const LINKS_MAX: usize = 16;
+
+/// Returns the bundle, its recipe, and the folder that has its generated Dockerfile.
 pub(super) async fn pack(
     manifest: &Manifest,
     service: &ServiceName,
     build: &Build,
     is_pushed: bool,
-) -> Outcome<(PackedBundle, ScratchFolder)> {
+) -> Outcome<(PackedBundle, BuildRecipe, ScratchFolder)> {
+    let mut recipe = BuildRecipe { site: manifest.sites.get(service).cloned(), ..build.recipe() };
     let scratch = ScratchFolder::create()?;
     if build.omits_source {
-        return Ok((pack_placeholder(&scratch.0)?, scratch));
+        return Ok((pack_placeholder(&scratch.0)?, recipe, scratch));
     }
     let (context, dockerfile) = inputs(manifest, service, build, &scratch)?;
     let resolved = |path: &Path| {
@@ -32,7 +38,7 @@ pub(super) async fn pack(
     let own_file =
         Path::new(&manifest.file).file_name().filter(|_| manifest.version > 1 && build.has_commands());
     let own_file = own_file.map(|name| manifest.folder.join(name));
-    let has_dotenv = context.join(".env").is_file();
+    let (folder, has_dotenv) = (context.clone(), context.join(".env").is_file());
     let packed = tokio::task::spawn_blocking(move || {
         let of_git = if is_pushed { SourceRules::default() } else { checkout::rules(&top, &context) };
         pack_source(
@@ -44,16 +50,27 @@ pub(super) async fn pack(
     let packed = packed.map_err(|error| {
         Failure::usage(out::harmless(&fault(manifest, service, error.to_string()).to_string()))
     })?;
-    if let Some(first) = packed.passed.first() {
-        let rest = if packed.passed.len() > 1 {
-            format!(" and {} more", packed.passed.len() - 1)
-        } else {
-            String::new()
-        };
-        let first = out::harmless(first);
-        out::note(&format!(
-            "{service}  left out {first}{rest}: sockets, pipes and links that leave the source are not uploaded"
-        ));
+    let can_relink = build.has_commands() && build.image.is_none() && recipe.site.is_none();
+    let (mut steps, mut omitted) = (Vec::new(), Vec::new());
+    for path in &packed.passed {
+        match relink_step(&folder, path).filter(|_| can_relink && steps.len() < LINKS_MAX) {
+            Some(step) => steps.push(step),
+            None => omitted.push(path.as_str()),
+        }
+    }
+    if !steps.is_empty() {
+        // The command may change its folder.
+        let own = recipe.command.iter().map(|command| format!("(\n{command}\n)"));
+        recipe.command = Some(Vec::from_iter(own.chain(steps)).join("\n"));
+    }
+    if let Some(names) = omitted.chunks(NAMED_MAX).next() {
+        let more = omitted.len() - names.len();
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        out::note(&out::harmless(&format!(
+            "{service}  left out {}{more}: sockets, pipes and links to files that are not uploaded. If the app needs such a \
+             link, let its build make it",
+            names.join(", ")
+        )));
     }
     let dotenv = format!("{SOURCE_FOLDER}/.env");
     if has_dotenv && packed.list.entries().iter().all(|entry| entry.path() != dotenv) {
@@ -61,7 +78,27 @@ pub(super) async fn pack(
             "{service}  left out .env: give a build its variables in `build.args`, or upload the file with `!.env` in .atollignore"
         ));
     }
-    Ok((packed, scratch))
+    Ok((packed, recipe, scratch))
+}
+
+/// The shell line that makes a link of the source again, if the build has made its target. A bundle has no dangling links.
+fn relink_step(context: &Path, path: &str) -> Option<String> {
+    let target = std::fs::read_link(context.join(path)).ok()?;
+    let folder = Path::new(path).parent()?;
+    let end = folder.join(&target);
+    end.components().try_fold(0_usize, |depth, part| match part {
+        Component::Normal(_) => Some(depth + 1),
+        Component::CurDir => Some(depth),
+        Component::ParentDir => depth.checked_sub(1),
+        Component::RootDir | Component::Prefix(_) => None,
+    })?;
+    let quoted = |text: &Path| Some(format!("'{}'", text.to_str()?.replace('\'', r"'\''")));
+    let [path, target, end, folder] = [Path::new(path), &target, &end, folder].map(quoted);
+    let (path, target, end, folder) = (path?, target?, end?, folder?);
+    Some(format!(
+        "mkdir -p ./{folder}; if [ -e ./{path} ]; then :; elif [ -e ./{end} ]; then ln -sf -- {target} ./{path}; \
+         else echo warning: the link {path} is left out, because the build has not made {target}; fi"
+    ))
 }
 
 /// A bundle can't be empty. This one never changes, so a change of the app's files does not restart the service.
@@ -70,4 +107,30 @@ fn pack_placeholder(folder: &Path) -> Outcome<PackedBundle> {
         .map_err(|error| failure::io(format!("cannot write to {}", folder.display()), &error))?;
     pack_source(folder, &SourceRules::default())
         .map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn a_link_returns_once_the_build_has_made_its_target() {
+        let [source, work] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::create_dir(source.path().join("it's")).unwrap();
+        fs::write(work.path().join("$built"), "text").unwrap();
+        for (name, target) in
+            [("made", "../$built"), ("absent", "../other"), ("up", "../../a"), ("root", "/a")]
+        {
+            std::os::unix::fs::symlink(target, source.path().join("it's").join(name)).unwrap();
+        }
+        let step = |name| relink_step(source.path(), &format!("it's/{name}"));
+        assert_eq!((step("up"), step("root")), (None, None));
+        let script = [step("made").unwrap(), step("absent").unwrap()].join("\n");
+        let output =
+            std::process::Command::new("sh").args(["-ec", &script]).current_dir(&work).output().unwrap();
+        assert_eq!(fs::read_to_string(work.path().join("it's/made")).unwrap(), "text");
+        assert!(String::from_utf8(output.stdout).unwrap().contains("it's/absent is left out"));
+    }
 }
