@@ -12,6 +12,8 @@ pub(crate) const BROWSER_NOTE: &str =
 pub(crate) const MONGODB_NOTE: &str = "next: the app has a driver for MongoDB, which `atoll add` does not provide: add a \
     service with its image and a volume, or set the URL of a hosted one with `atoll env set`";
 
+const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
+
 /// Where the providers' servers listen outside a container.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
@@ -159,6 +161,13 @@ impl Program {
         })
     }
 
+    /// Gives the build a compiler and these packages. What it compiles looks for them in the build's folder, unless the
+    /// instance has a search path.
+    pub(crate) fn compiled_against(mut self, libraries: &[&str]) -> Self {
+        self.build_mut().packages = owned(&[&["c-compiler", "pkg-config"], libraries].concat());
+        self.variable(LIBRARY_PATH, ".atoll-runtime/lib")
+    }
+
     /// Adds a line to the build's `command`.
     pub(crate) fn build_step(mut self, step: &str) -> Self {
         let command = &mut self.build_mut().command;
@@ -187,6 +196,7 @@ impl Program {
         self.build_mut().image = Some(image);
         // The image has its own libraries, and gets further runtimes from `image_setup`.
         self.build_mut().packages.clear();
+        self.env.remove(LIBRARY_PATH);
         let own = self.runtime.as_ref().map(|runtime| runtime.name);
         self.build_mut().runtime.retain(|name, _| Some(name.as_str()) == own);
         if !self.image_setup.is_empty() {

@@ -37,7 +37,7 @@ const DRIVERS: &[(Database, &[&str])] = &[
 ];
 
 /// Packages without wheels, and the library against which each is compiled.
-const COMPILED: &[(&str, &str)] = &[("psycopg2", "libpq"), ("mysqlclient", "mariadb-connector-c")];
+const COMPILED: &[(&str, &str)] = &[("psycopg2", "libpq"), ("mysqlclient", "mysql-devel")];
 /// Packages that call a program or a library which pip does not install, and its name.
 const SYSTEM_PACKAGES: &[(&str, &str)] = &[
     ("pycairo", "cairo"),
@@ -112,7 +112,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let libraries =
         Vec::from_iter(COMPILED.iter().filter(|(name, _)| packages.has(name)).map(|(_, library)| *library));
     if !libraries.is_empty() {
-        program.build_mut().packages = owned(&[&["c-compiler", "pkg-config"], &libraries[..]].concat());
+        program = program.compiled_against(&libraries);
     }
     let variant = if libraries.is_empty() { "-slim" } else { "" };
     let program = program.runtime("python", &version.required, format!("python:{}{variant}", version.tag));
@@ -329,7 +329,7 @@ mod tests {
             (&[FLASK], &["pip install flask gunicorn"]),
             (
                 &[FLASK, ("requirements.txt", "psycopg2==2.9.3")],
-                &[r#"["c-compiler", "pkg-config", "libpq"]"#],
+                &[r#"["c-compiler", "pkg-config", "libpq"]"#, "LD_LIBRARY_PATH"],
             ),
             (
                 &[("shop/__init__.py", FLASK.1), ("startup.py", "from shop.web import app")],
@@ -362,7 +362,10 @@ mod tests {
             ContainerEngine::Present,
             &[
                 (&[FLASK, (".python-version", "3.13")], &["python:3.13-slim", "0.0.0.0:$PORT"]),
-                (&[FLASK, ("requirements.txt", "psycopg2")], &["\"python:3.12\"", "!packages"]),
+                (
+                    &[FLASK, ("requirements.txt", "psycopg2")],
+                    &["\"python:3.12\"", "!packages", "!LD_LIBRARY_PATH"],
+                ),
             ],
         );
     }

@@ -65,6 +65,12 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
     let settings = program.databases.iter().map(|database| ConnectionSettings::of(folder, *database));
     let of_databases: BTreeSet<String> =
         settings.flat_map(|settings| settings.variables.into_keys()).collect();
+    let has_database = !program.databases.is_empty();
+    program.required_variables.retain(|RequiredVariable { name, .. }| {
+        !(of_databases.contains(name)
+            || is_own_key(name)
+            || (has_database && DATABASE_NAMES.contains(&name.as_str())))
+    });
     for (source, declarations) in declarations(folder) {
         let mut optional = Vec::new();
         for declared in declarations.into_iter().take(VARIABLES_MAX) {

@@ -5,9 +5,11 @@ use super::packages::Packages;
 use super::{gunicorn, variables_ending};
 use crate::connection::ConnectionPart;
 use crate::folder::{Folder, join};
-use crate::program::{Database, GeneratedFile, Program, Sqlite, owned, quoted};
+use crate::program::{Database, GeneratedFile, Program, RequiredVariable, Sqlite, owned, quoted};
 use crate::sources;
 use atoll_import::literal;
+use atoll_model::variable::secret_of_variable;
+use std::collections::BTreeSet;
 
 const MODULE: &str = "atoll_settings";
 
@@ -40,14 +42,12 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
     if !path.is_empty() {
         program.run.extend(["--pythonpath".to_owned(), literal(path)]);
     }
-    // Settings that have no default for it would not load.
-    let code_without_spaces = code.replace(' ', "").replace('"', "'");
-    if ["config('DEBUG')", "('DEBUG',cast=bool)", "env('DEBUG')", "env.bool('DEBUG')", "environ['DEBUG']"]
-        .iter()
-        .any(|call| code_without_spaces.contains(call))
-    {
+    let mut required = required_variables(&code);
+    if required.remove("DEBUG") {
         program = program.variable("DEBUG", "0");
     }
+    // A committed file may have their values.
+    required.retain(|name| !folder.uploads(".env") && name != secret && !name.ends_with("ALLOWED_HOSTS"));
     program.env.insert("DJANGO_SETTINGS_MODULE".to_owned(), MODULE.to_owned());
     program
         .env
@@ -60,17 +60,21 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
         if code.contains("DATABASE_URL") || code.contains("env.db") {
             args.insert("DATABASE_URL".to_owned(), "sqlite:////tmp/build.sqlite3".to_owned());
         }
-        for name in sources::variables(&code) {
+        let is_part = |name: &String| {
             let part = [Database::Postgres, Database::Mysql]
                 .into_iter()
-                .find_map(|one| ConnectionPart::of(&name, one));
-            if part.is_some_and(|part| !matches!(part, ConnectionPart::Url | ConnectionPart::Driver(_))) {
-                args.insert(name, "0".to_owned());
-            }
+                .find_map(|one| ConnectionPart::of(name, one));
+            part.is_some_and(|part| !matches!(part, ConnectionPart::Url | ConnectionPart::Driver(_)))
+        };
+        for name in sources::variables(&code).into_iter().filter(is_part).chain(required.iter().cloned()) {
+            args.entry(name).or_insert_with(|| "0".to_owned());
         }
         program.build_mut().args = args;
     }
     program.secrets.insert(secret.to_owned(), 50);
+    let variable =
+        |name| RequiredVariable { name, source: "Django's settings module", description: String::new() };
+    program.required_variables.extend(required.into_iter().map(variable));
     program.release_command = owned(&["python", &literal(&manage), "migrate", "--noinput"]);
     program.sqlite = code.contains("sqlite").then_some(Sqlite::InVolume);
     if !code.contains("DATABASES") {
@@ -91,6 +95,27 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
 fn settings_module(code: &str) -> Option<String> {
     let after = code.split("DJANGO_SETTINGS_MODULE").skip(1);
     after.filter_map(|rest| rest.split(['"', '\'']).nth(2)).find(|name| is_module(name)).map(str::to_owned)
+}
+
+/// The variables that the settings read without a default, so that they don't load without them.
+fn required_variables(code: &str) -> BTreeSet<String> {
+    let mut names = sources::variables(code);
+    let code = code.replace(' ', "").replace('"', "'");
+    names.retain(|name| {
+        let calls = ["env", "env.str", "env.bool", "env.int", "env.list", "config"]
+            .map(|call| format!("{call}('{name}')"));
+        let others = [
+            format!("environ['{name}']"),
+            format!("config('{name}',cast=bool)"),
+            format!("config('{name}',cast=int)"),
+        ];
+        let is_call = |call: &String| {
+            code.match_indices(call)
+                .any(|(at, _)| !code[..at].ends_with("get") && !code[at + call.len()..].starts_with('='))
+        };
+        calls.iter().chain(&others).any(is_call) && secret_of_variable(name).is_ok()
+    });
+    names
 }
 
 /// The module for production in a package of settings that is itself empty.
@@ -176,6 +201,17 @@ mod tests {
             (
                 &[manage, wsgi, ("shop/settings/__init__.py", ""), ("shop/settings/prod.py", "")],
                 &["from shop.settings.prod import"],
+            ),
+            (
+                &[
+                    manage,
+                    wsgi,
+                    (
+                        "shop/settings.py",
+                        "django.contrib.staticfiles\nA = env('MAIL'), os.getenv('B'), env('C', 1)",
+                    ),
+                ],
+                &["MAIL = \"0\"", "requires MAIL", "!requires B", "!requires C"],
             ),
             (
                 &[manage, production, base],
