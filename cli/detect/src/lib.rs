@@ -4,6 +4,8 @@
 //! a language describes the build, and a Procfile, if there is one, the commands.
 
 mod connection;
+mod connection_part;
+mod declarations;
 mod dockerfile;
 mod folder;
 mod go;
@@ -24,7 +26,8 @@ mod version;
 mod warnings;
 mod write;
 
-pub use connection::{ConnectionPart, ConnectionSettings};
+pub use connection::ConnectionSettings;
+pub use connection_part::ConnectionPart;
 pub use folder::Repository;
 pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
 pub use project::{Project, Service};

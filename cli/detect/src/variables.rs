@@ -1,27 +1,13 @@
 //! The variables that a repository asks for, in Heroku's `app.json`, in an example of its `.env`, or in its source.
 
 use crate::connection::ConnectionSettings;
+use crate::declarations::{self, Declaration};
 use crate::folder::Folder;
 use crate::program::{Program, RequiredVariable};
 use crate::sources::Sources;
 use atoll_model::variable::secret_of_variable;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
-const EXAMPLES: &[&str] = &[
-    ".env.example",
-    ".env.sample",
-    ".env.template",
-    ".example.env",
-    ".env.dist",
-    ".env-example",
-    ".env_example",
-    ".env-sample",
-    "env.example",
-    "example.env",
-    "sample.env",
-    ".sample.env",
-];
 /// Words before `SECRET` in the name of a key that the app itself issues. `STRIPE_SECRET_KEY` is somebody else's.
 const OWN_KEY_PREFIXES: &[&str] = &[
     "ACCESS", "APP", "AUTH", "BETTER", "COOKIE", "CSRF", "DJANGO", "FLASK", "JWT", "NEXTAUTH", "PAYLOAD",
@@ -46,17 +32,6 @@ const VARIABLES_MAX: usize = 200;
 const NOTED_MAX: usize = 12;
 const DESCRIPTION_CHARS_MAX: usize = 160;
 
-#[derive(Debug, Default)]
-struct Declaration {
-    name: String,
-    description: String,
-    value: String,
-    /// Whether the value is meant for production. That of an example is for a developer's machine.
-    is_default: bool,
-    is_generated: bool,
-    is_required: bool,
-}
-
 /// Adds the keys, URLs and defaults to a program, and lists what is left for the user.
 pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
     if program.site.is_some() {
@@ -71,7 +46,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
             || is_own_key(name)
             || (has_database && DATABASE_NAMES.contains(&name.as_str())))
     });
-    for (source, declarations) in declarations(folder) {
+    for (source, declarations) in declarations::read(folder) {
         let mut optional = Vec::new();
         for declared in declarations.into_iter().take(VARIABLES_MAX) {
             let name = declared.name.clone();
@@ -105,17 +80,6 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
     for name in keys.filter(|name| !program.env.contains_key(name) && secret_of_variable(name).is_ok()) {
         program.secrets.entry(name).or_insert(KEY_LENGTH);
     }
-}
-
-/// The declarations of each file that has some.
-fn declarations(folder: &Folder<'_>) -> impl Iterator<Item = (&'static str, Vec<Declaration>)> {
-    let manifest = folder.read_json("app.json").map(|json| ("app.json", of_app_json(&json)));
-    let example = folder.first(EXAMPLES).and_then(|file| Some((file, of_example(&folder.read(file)?))));
-    manifest.into_iter().chain(example)
-}
-
-pub(crate) fn declared_names(folder: &Folder<'_>) -> impl Iterator<Item = String> {
-    declarations(folder).flat_map(|(_, all)| all).map(|declared| declared.name)
 }
 
 fn optional_note(source: &str, names: &[String]) -> Option<String> {
@@ -152,55 +116,6 @@ fn is_own_url(declared: &Declaration) -> bool {
     let is_open =
         declared.value.split_once("://").map_or(declared.value.is_empty(), |(_, url)| is_placeholder(url));
     URL_NAMES.contains(&declared.name.as_str()) && is_open
-}
-
-fn of_app_json(json: &Value) -> Vec<Declaration> {
-    let declaration = |(name, entry): (&String, &Value)| {
-        let value = match if entry.is_object() { &entry["value"] } else { entry } {
-            Value::String(text) => text.clone(),
-            Value::Null => String::new(),
-            other => other.to_string(),
-        };
-        Declaration {
-            name: name.clone(),
-            description: entry["description"].as_str().unwrap_or_default().to_owned(),
-            is_default: !value.is_empty(),
-            value,
-            is_generated: entry["generator"] == "secret",
-            is_required: entry["required"] != false,
-        }
-    };
-    json["env"].as_object().into_iter().flatten().map(declaration).collect()
-}
-
-/// A variable of an example is required if its comment says so.
-fn of_example(text: &str) -> Vec<Declaration> {
-    let (mut declarations, mut comments) = (Vec::new(), Vec::new());
-    for line in text.lines().map(str::trim) {
-        if let Some(comment) = line.strip_prefix('#') {
-            comments.push(comment.trim_start_matches(['#', ' ']));
-            continue;
-        }
-        if let Some((name, rest)) = line.trim_start_matches("export ").split_once('=') {
-            let (value, comment) = rest.split_once(" #").unwrap_or((rest, ""));
-            comments.push(comment.trim());
-            let description = comments.join(" ").trim().to_owned();
-            let says = |words: &str| description.to_lowercase().contains(words);
-            let is_conditional =
-                ["optional", "not required", "required if", "required when", "required for", "only"]
-                    .into_iter()
-                    .any(says);
-            declarations.push(Declaration {
-                name: name.trim().to_owned(),
-                value: value.trim().trim_matches(['"', '\'']).to_owned(),
-                is_required: says("required") && !is_conditional,
-                description,
-                ..Declaration::default()
-            });
-        }
-        comments.clear();
-    }
-    declarations
 }
 
 #[cfg(test)]

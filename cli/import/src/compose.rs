@@ -140,7 +140,7 @@ fn read_project(
     let mut root = Fields::of(root, "", notes);
     let said = project.name(&mut root, notes)?;
     let own_name =
-        said.as_ref().map(|said| said.text.clone()).filter(|text| atoll_model::spec::is_hostname(text));
+        said.as_ref().map(|said| said.text.clone()).filter(|text| atoll_model::names::is_hostname(text));
     let name = choose_app(options, said, notes);
     project.variables.project_name = own_name.or_else(|| Some(name.to_string()));
     project.read_definitions(&mut root, notes)?;

@@ -1,6 +1,6 @@
 //! Further DNS names of services, which resolve within their app (decision 124).
 
-use crate::spec::is_hostname;
+use crate::names::is_hostname;
 use std::net::IpAddr;
 
 /// Maximum aliases of an app. The revision of each of its services has them all.

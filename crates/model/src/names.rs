@@ -146,6 +146,16 @@ impl OrgName {
     }
 }
 
+/// Whether the kernel takes the text as a hostname, and a resolver can look it up.
+#[must_use]
+pub fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        label.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    text.len() <= 63 && text.split('.').all(is_label)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -367,16 +367,6 @@ pub struct ServiceSpec {
     pub telemetry: Option<Box<TelemetrySpec>>,
 }
 
-/// Whether the kernel takes the text as a hostname, and a resolver can look it up.
-#[must_use]
-pub fn is_hostname(text: &str) -> bool {
-    let is_label = |label: &str| {
-        label.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-    };
-    text.len() <= 63 && text.split('.').all(is_label)
-}
-
 impl ServiceSpec {
     /// COMPAT(3a0bc0ae): the fields of that release, which reach hosts in protobuf or not at all. Later ones travel as
     /// JSON, so this list never grows.
@@ -488,7 +478,7 @@ impl ServiceSpec {
     #[must_use]
     pub fn container_faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = self.container.faults();
-        if self.hostname.as_deref().is_some_and(|name| !is_hostname(name)) {
+        if self.hostname.as_deref().is_some_and(|name| !crate::names::is_hostname(name)) {
             faults.push((
                 "hostname",
                 "expected up to 63 letters, digits, `-`, `_` and `.`, such as \"broker\"".to_owned(),

@@ -3,7 +3,7 @@
 
 use super::packages::Packages;
 use super::{gunicorn, variables_ending};
-use crate::connection::ConnectionPart;
+use crate::connection_part::ConnectionPart;
 use crate::folder::{Folder, join};
 use crate::program::{Database, GeneratedFile, Program, RequiredVariable, Sqlite, owned, quoted};
 use crate::sources;

@@ -196,7 +196,7 @@ fn process(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
 fn network(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
     draft.hosts.extend(fields.text("container_name"));
     if let Some(hostname) = fields.text("hostname").filter(|hostname| !hostname.text.is_empty()) {
-        match atoll_model::spec::is_hostname(&hostname.text) {
+        match atoll_model::names::is_hostname(&hostname.text) {
             true => draft.service.settings.hostname = Some(hostname.text.clone()),
             false => {
                 notes.todo(hostname.line, &draft.key_of("hostname"), "it is no valid hostname: correct it")
