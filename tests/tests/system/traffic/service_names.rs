@@ -108,6 +108,33 @@ aliases = [{aliases}]
 }
 
 #[test]
+fn connections_end_when_their_edge_port_moves_to_another_service() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (edge, public) = (platform.edges().remove(0), free_port());
+    let deploy = |to: &str| {
+        let service = |name: &str| {
+            format!(
+                "[service.{name}]\nrun = ['python3', '-m', 'http.server', '3000']\nport = 3000\nprotocol = 'tcp'\n\
+                 region = 'cdg'\ndrain = '1s'\n"
+            )
+        };
+        let services = ["one", "two"].map(service).concat();
+        let text =
+            format!("manifest = 2\napp = 'forge'\n{services}[[tcp]]\nlisten = {public}\nto = '{to}'\n");
+        platform.atoll().run_in(&platform.manifest("forge", &text), &["deploy"]).expect_code(0).stderr
+    };
+    deploy("one");
+    wait_until("the edge listens", SOON, || TcpStream::connect((edge.https.ip(), public)).is_ok());
+    let mut pooled = TcpStream::connect((edge.https.ip(), public)).unwrap();
+    pooled.set_read_timeout(Some(SOON)).unwrap();
+    let notes = deploy("two");
+    assert!(notes.contains("moves from `one` to `two`"), "{notes}");
+    let end = pooled.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(end, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "{end:?}");
+}
+
+#[test]
 fn ports_regions_and_instances_have_names() {
     require!("basics", "root", "namespaces", "dig");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
