@@ -10,7 +10,6 @@ pub(crate) mod builds;
 pub(crate) mod cancel;
 pub(crate) mod capacity;
 pub(crate) mod ci;
-mod cutover;
 mod databases;
 pub(crate) mod declared;
 pub(crate) mod domain_ownership;

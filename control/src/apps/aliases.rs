@@ -80,6 +80,26 @@ pub(crate) fn partial_deploy_warning(
     })
 }
 
+/// Names the aliases that move from a service with data to another one.
+pub(super) fn move_warnings(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+    let warning = |service: Service| {
+        move_warning(&service.cluster.service, &standing(change, &service, None)?.spec, app)
+    };
+    change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(warning).collect()
+}
+
+fn move_warning(name: &ServiceName, old: &ServiceSpec, app: &CompiledApp) -> Option<String> {
+    let has_data = !old.volumes.is_empty() || old.is_external();
+    old.aliases.iter().filter(|_| has_data).find_map(|alias| {
+        let mut others = app.services.iter().filter(|(to, _)| *to != name);
+        let (to, _) = others.find(|(to, spec)| spec.aliases.contains(alias) || to.as_str() == alias)?;
+        Some(format!(
+            "the name `{alias}` moves from `{name}` to `{to}` before the deploy is done. If that fails, it moves back, and \
+             what clients have written meanwhile stays in `{to}`: make the move a deploy of its own, once `{to}` is healthy"
+        ))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -112,6 +132,16 @@ mod tests {
         };
         assert_eq!(names("db"), ["my_db", "my_store", "old"]);
         assert_eq!(names("web"), ["my_db", "my_store", "my_web", "old"]);
+    }
+
+    #[test]
+    fn a_database_s_name_that_moves_is_named() {
+        let (old, new) = (app(&[("db", &["main"]), ("db2", &[])]), app(&[("db", &[]), ("db2", &["main"])]));
+        let (name, mut spec) = old.services.clone().pop_first().unwrap();
+        assert_eq!(move_warning(&name, &spec, &new), None, "it has no data");
+        spec.volumes = serde_json::from_value(json!([{ "name": "data" }])).unwrap();
+        assert!(move_warning(&name, &spec, &new).unwrap().contains("`main` moves from `db` to `db2`"));
+        assert_eq!(move_warning(&name, &spec, &old), None);
     }
 
     #[test]

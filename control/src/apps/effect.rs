@@ -37,11 +37,7 @@ pub(crate) fn effect(
         return Effect::Replace;
     }
     let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
-    // Otherwise its clients' pools would go on writing to it, while new connections reach the other service.
-    let moved = super::cutover::moved_port(name, before, &app.services);
-    let moved =
-        moved.map(|(port, to)| format!("its connections must end, because port {port} moves to {to}"));
-    match moved.or_else(|| speaks_otherwise(change, app, &cluster)) {
+    match speaks_otherwise(change, app, &cluster) {
         Some(why) => Effect::Restart(why),
         None if spec == before => Effect::Keep,
         None => Effect::Adjust,

@@ -50,7 +50,12 @@ fn wanted_specs(change: &Change<'_>, org: &OrgName, app: &AppName) -> Specs {
 }
 
 /// A service that a deploy removes keeps its target until the others serve, and is left out here.
-fn specs_after(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Option<&Deploy>) -> Specs {
+pub(super) fn specs_after(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+    deploy: Option<&Deploy>,
+) -> Specs {
     specs_of(change, org, app, |service| {
         let changed = deploy.and_then(|deploy| deploy.services.get(&service.cluster.service));
         service.target.clone().filter(|_| changed.is_none_or(|changed| changed.to.is_some()))
@@ -58,7 +63,7 @@ fn specs_after(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: Option
 }
 
 /// The services as they were before a deploy.
-fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: &Deploy) -> Specs {
+pub(super) fn previous_specs(change: &Change<'_>, org: &OrgName, app: &AppName, deploy: &Deploy) -> Specs {
     specs_of(change, org, app, |service| {
         deploy.services.get(&service.cluster.service).map_or(&service.target, |changed| &changed.from).clone()
     })

@@ -1,6 +1,7 @@
 //! Publishes the desired records of an app.
 
 mod clusters;
+mod cutover;
 mod hosts;
 mod placements;
 pub(super) mod undone_rules;
@@ -14,11 +15,12 @@ use super::host_names::{self, HostNames};
 use super::pending::latest_deploy;
 use super::{Context, edge_secrets, routes};
 use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, DeployState, Domain, Revision, Service};
+use crate::state::store::objects::{App, DeployState, Domain, Placement, Revision, Service};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ClusterName, Kind, NodeName, OrgName, RegionName};
 use atoll_wire::record::Denial;
 use clusters::{cluster, is_open, region_cluster};
+use cutover::Cutover;
 use hosts::{OfRoutes, certificate, certificate_wish, forget_virtual_hosts, virtual_hosts};
 use std::collections::BTreeMap;
 
@@ -44,12 +46,14 @@ pub(crate) fn publish(
     let deploy = latest_deploy(change, org, app);
     let is_unscrubbed =
         change.get::<App>(AppKey(org, app)).is_some_and(|app| app.unscrubbed_source().is_some());
+    let cutover = Cutover::of(change, deploy.as_ref());
     for service in change.list::<Service>(&format!("{org}/{app}/")) {
         // What held before the deploy still holds while it waits for release commands.
         let waits = deploy.as_ref().is_some_and(|deploy| deploy.holds_back(&service.cluster.service));
         let revision = if waits { current_of(change, &service) } else { target_of(change, &service) };
         match revision {
-            Some(revision) => {
+            Some(mut revision) => {
+                cutover.apply(&service.cluster.service, &mut revision.spec);
                 specs.insert(service.cluster.service.clone(), revision.spec.clone());
                 services.push((service, revision));
             }
@@ -146,6 +150,21 @@ pub(crate) fn review_undone_rules(
     Ok(())
 }
 
+/// Publishes an app anew after the removal of an instance, if rules that were kept for it may have ended.
+pub(crate) fn review_removal(
+    change: &mut Change<'_>,
+    context: &Context,
+    removed: &Placement,
+) -> Result<(), StoreError> {
+    let (cluster, is_outgoing) = (&removed.cluster, |one: &Placement| !undone_rules::is_wanted(change, one));
+    let was_last =
+        is_outgoing(removed) && !change.list::<Placement>(&format!("{cluster}/")).iter().any(is_outgoing);
+    match was_last && change.get::<App>(AppKey(&cluster.org, &cluster.app)).is_some() {
+        true => publish(change, context, &cluster.org, &cluster.app).map(drop),
+        false => review_undone_rules(change, context, cluster),
+    }
+}
+
 fn current_of(change: &Change<'_>, service: &Service) -> Option<Revision> {
     let id = service.current.as_ref()?;
     change.get::<Revision>(RevisionKey(&service.cluster, id))
@@ -175,7 +194,10 @@ mod tests {
     use serde_json::{Value, json};
 
     /// The records of a kind by scope and key, as the store has them.
-    fn desired<T: atoll_wire::Message + Default>(platform: &Platform, kind: Kind) -> BTreeMap<String, T> {
+    pub(super) fn desired<T: atoll_wire::Message + Default>(
+        platform: &Platform,
+        kind: Kind,
+    ) -> BTreeMap<String, T> {
         let all = platform.store.desired().into_iter().filter(|record| record.kind == kind);
         let decode = |body: Vec<u8>| T::decode(body.as_slice()).unwrap();
         all.filter_map(|r| Some((format!("{}:{}", r.scope, r.key), decode(r.body?)))).collect()

@@ -24,7 +24,7 @@ pub(crate) fn of_deploy(
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
-        warnings.extend(super::cutover::warnings(change, org, app));
+        warnings.extend(super::aliases::move_warnings(change, org, app));
         if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
             warnings.extend(new_external_route(&stored, app));
         }

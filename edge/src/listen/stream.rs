@@ -50,7 +50,8 @@ pub(crate) async fn open(
     idle_ms: u64,
 ) -> Result<Body, Reason> {
     let shared = &worker.shared;
-    let up = metered(until_denied(up, worker, cluster, client), worker, cluster, Direction::Received);
+    let screened = |body| until_denied(body, worker, cluster, client, Some(rule));
+    let up = metered(screened(up), worker, cluster, Direction::Received);
     let mut request = Request::new(up);
     *request.method_mut() = Method::POST;
     let fields = request.headers_mut();
@@ -79,7 +80,7 @@ pub(crate) async fn open(
     };
     match answered {
         Ok(answered) => {
-            let mut down = until_denied(answered.response.into_body(), worker, cluster, client);
+            let mut down = screened(answered.response.into_body());
             if let Some(database) = database {
                 down = database.download(down, shared.drain.clone());
             }

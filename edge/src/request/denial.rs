@@ -1,8 +1,9 @@
-//! Ends WebSockets and other byte streams of a client that a list has denied since they began.
+//! Ends WebSockets and other byte streams whose client a list has denied, or whose port has moved, since they began.
 
 use crate::protection::Client;
 use crate::state::Worker;
 use crate::state::views::Cluster;
+use crate::state::views::ports::Rule;
 use atoll_model::{Hop, Reason};
 use atoll_proxy::{Body, BodyError, Side};
 use bytes::Bytes;
@@ -19,11 +20,20 @@ struct ScreenedStream {
     worker: Rc<Worker>,
     cluster: Arc<Cluster>,
     client: IpAddr,
+    /// Set for a connection or flow of a TCP or UDP port.
+    rule: Option<Rule>,
 }
 
-/// Fails the body at its first piece after the client was denied.
-pub(crate) fn until_denied(body: Body, worker: &Rc<Worker>, cluster: &Arc<Cluster>, client: IpAddr) -> Body {
-    Body::boxed(ScreenedStream { body, worker: Rc::clone(worker), cluster: Arc::clone(cluster), client })
+/// Fails the body at its first piece after the client was denied, or after the port of `rule` went to another service.
+pub(crate) fn until_denied(
+    body: Body,
+    worker: &Rc<Worker>,
+    cluster: &Arc<Cluster>,
+    client: IpAddr,
+    rule: Option<&Rule>,
+) -> Body {
+    let (worker, cluster) = (Rc::clone(worker), Arc::clone(cluster));
+    Body::boxed(ScreenedStream { body, worker, cluster, client, rule: rule.cloned() })
 }
 
 impl HttpBody for ScreenedStream {
@@ -43,6 +53,14 @@ impl HttpBody for ScreenedStream {
             shared.metrics.failed(Hop::Edge, Reason::AddressDenied);
             let denied = BodyError::new(Side::Client, "the client's address is denied", BodyError::CANCEL);
             return Poll::Ready(Some(Err(denied)));
+        }
+        // A client's pool would otherwise keep writing to the former database, while new connections reach another.
+        if matches!(frame, Some(Ok(_)))
+            && this.rule.as_ref().is_some_and(|rule| snapshot.ports.has_moved(rule))
+        {
+            let moved =
+                BodyError::new(Side::Client, "the port has moved to another service", BodyError::CANCEL);
+            return Poll::Ready(Some(Err(moved)));
         }
         Poll::Ready(frame)
     }

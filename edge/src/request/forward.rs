@@ -158,7 +158,7 @@ impl ClientRequests {
         let origin = RegionalOrigin::new(&self.worker, &routed, tries, TierRequester::Client, interim);
         let stream_client = exchange.request.extensions().get::<Upgrade>().map(|_| client);
         let screened = |body| match stream_client {
-            Some(client) => until_denied(body, &self.worker, &routed.cluster, client),
+            Some(client) => until_denied(body, &self.worker, &routed.cluster, client, None),
             None => body,
         };
         let outgoing = {

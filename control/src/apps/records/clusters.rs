@@ -1,7 +1,8 @@
 //! The records of services: for edges and gateways, and for the hosts of each region.
 
+use super::cutover::Cutover;
 use super::{current_of, target_of};
-use crate::apps::{Context, routes, suspension};
+use crate::apps::{Context, pending, routes, suspension};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Revision, Secret, Service, VolumeSet};
@@ -222,8 +223,11 @@ fn allow_rule(rule: &AllowRule, called: &ClusterName) -> record::AllowRule {
 /// these records existed; otherwise nothing changes.
 pub(crate) fn publish_region_clusters(change: &mut Change<'_>, context: &Context) {
     for service in change.list::<Service>("") {
-        let revision = target_of(change, &service);
+        let mut revision = target_of(change, &service);
         let ClusterName { org, app, service: name } = &service.cluster;
+        if let Some(Revision { spec, .. }) = &mut revision {
+            Cutover::of(change, pending::latest_deploy(change, org, app).as_ref()).apply(name, spec);
+        }
         let is_routed = routes::hosts_of(change, org, app).reached().contains(name);
         let revision = revision.as_ref().map(|revision| (revision, is_open(&revision.spec, is_routed)));
         region_cluster(change, context, &service, revision);

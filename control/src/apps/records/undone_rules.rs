@@ -112,7 +112,7 @@ pub(crate) fn prune(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Re
 }
 
 /// Whether the app is meant to run an instance's code, under its present rules.
-fn is_wanted(change: &Change<'_>, placement: &Placement) -> bool {
+pub(super) fn is_wanted(change: &Change<'_>, placement: &Placement) -> bool {
     change.get::<Service>(&placement.cluster).is_some_and(|service| {
         let released = service.release.as_ref().map(|release| &release.revision);
         runs_any(change, placement, service.target.iter().chain(&service.kept).chain(released))

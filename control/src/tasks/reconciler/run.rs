@@ -647,7 +647,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             records::displace(change, &placement);
             crate::state::timeline::retire(change, &placement, context.now_ms)?;
             purges::after_removal(change, &placement, context.now_ms)?;
-            records::review_undone_rules(change, context, &placement.cluster)?;
+            records::review_removal(change, context, &placement)?;
             apps::collect(change, &placement.cluster.org, &placement.cluster.app)
         }
     }

@@ -60,6 +60,21 @@ pub(crate) struct Ports {
     pub(crate) udp: BTreeMap<u16, Arc<Rule>>,
 }
 
+impl Ports {
+    /// Whether another service now gets connections that this rule got.
+    pub(crate) fn has_moved(&self, rule: &Rule) -> bool {
+        let Listener { port, udp, sni, other_names, .. } = &rule.listener;
+        let is_other = |now: Option<&Arc<Rule>>| now.is_some_and(|now| now.cluster != rule.cluster);
+        if *udp {
+            return is_other(self.udp.get(port));
+        }
+        self.tcp.get(port).is_some_and(|port| {
+            sni.iter().any(|name| is_other(port.of_name(name).or(port.rest())))
+                || ((sni.is_empty() || *other_names) && is_other(port.rest()))
+        })
+    }
+}
+
 /// Puts together what the clusters want. Control lets no two of them have the same; if it did, the first one would win.
 pub(crate) fn ports_of<'a>(wanted: impl IntoIterator<Item = (&'a Arc<str>, &'a Vec<Listener>)>) -> Ports {
     let mut ports = Ports::default();
@@ -112,5 +127,10 @@ mod tests {
         assert_eq!((of("one.example.com"), of("a.b.one.example.com"), of("")), (None, None, None));
         assert_eq!(port.rest().map(|rule| &*rule.cluster), Some("o/a/two"));
         assert!(port.asks_names());
+
+        let (one, two) = (port.of_name("mqtt.example.com").unwrap(), port.rest().unwrap());
+        assert!(!ports.has_moved(one) && !ports.has_moved(two) && !Ports::default().has_moved(one));
+        let only_two = ports_of(clusters[1..].iter().map(|(name, all)| (name, all)));
+        assert!(only_two.has_moved(one) && !only_two.has_moved(two));
     }
 }

@@ -4,7 +4,7 @@ use super::isolated_networks::{NO_SUCH_NAME, REFUSED, SOON, exec, probe};
 use atoll_testkit::{Options, Platform, free_port, require, wait_until};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
 
 /// Says on each of its ports which one that is, and who it is.
@@ -128,8 +128,8 @@ fn connections_end_when_their_edge_port_moves_to_another_service() {
     wait_until("the edge listens", SOON, || TcpStream::connect((edge.https.ip(), public)).is_ok());
     let mut pooled = TcpStream::connect((edge.https.ip(), public)).unwrap();
     pooled.set_read_timeout(Some(SOON)).unwrap();
-    let notes = deploy("two");
-    assert!(notes.contains("moves from `one` to `two`"), "{notes}");
+    deploy("two");
+    pooled.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
     let end = pooled.read(&mut [0]).map_err(|error| error.kind());
     assert!(matches!(end, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "{end:?}");
 }
