@@ -140,6 +140,9 @@ pub(crate) enum Command {
     /// Open psql, redis-cli or mysql on a database
     #[command(after_help = examples::CONNECT)]
     Connect(ConnectArgs),
+    /// Import a dump into a database, or export one
+    #[command(subcommand, after_help = examples::DB)]
+    Db(DbCommand),
     /// Open an app in the browser
     #[command(after_help = examples::OPEN)]
     Open(OpenArgs),

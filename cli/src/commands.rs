@@ -17,6 +17,7 @@ mod connect;
 mod context;
 mod convert;
 mod dashboard;
+mod db;
 mod delete;
 mod deploy;
 mod dns;
@@ -204,6 +205,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Source(args) => block_on(source::run(args, global)).map(done),
         Command::Credential { operation } => block_on(remote::credential(&operation, global)).map(done),
         Command::Jobs(args) => block_on(jobs::jobs(args, global)).map(done),
+        Command::Db(command) => block_on(db::run(command, global)).map(done),
         Command::Backups(args) => block_on(backups::run(args, global)).map(done),
         Command::Volumes(args) => block_on(volumes::run(args, global)).map(done),
         Command::Env(args) => block_on(env::run(args, global)).map(done),

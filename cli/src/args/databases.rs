@@ -1,7 +1,7 @@
 //! Arguments of the commands for databases.
 
 use atoll_model::{RegionName, ServiceName};
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 #[derive(Debug, Clone, Args)]
@@ -32,7 +32,7 @@ pub(crate) struct AddArgs {
     pub file: PathBuf,
 }
 
-/// The databases that `add` and `connect` know.
+/// The databases that `add`, `connect` and `db` know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Database {
     #[value(alias = "postgresql")]
@@ -60,4 +60,39 @@ pub(crate) struct ConnectArgs {
     /// Further arguments for psql, redis-cli or mysql
     #[arg(last = true, value_name = "ARGUMENTS")]
     pub arguments: Vec<String>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum DbCommand {
+    /// Replace a database's data with a dump, after a backup; a dump that fails changes nothing
+    Import(DbImportArgs),
+    /// Write a consistent dump of a database to a file
+    Export(DbExportArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DbImportArgs {
+    /// The database's service; without APP, of the app in ./atoll.toml
+    #[arg(value_name = "[APP/]SERVICE")]
+    pub of: String,
+    /// A dump, which may be compressed with gzip; `-` for standard input; or the URL of another server
+    #[arg(value_name = "FILE|URL")]
+    pub source: String,
+    /// Don't ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Make no backup first
+    #[arg(long)]
+    pub no_backup: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DbExportArgs {
+    /// The database's service; without APP, of the app in ./atoll.toml
+    #[arg(value_name = "[APP/]SERVICE")]
+    pub of: String,
+    /// A new file, or `-` for standard output. For PostgreSQL, one that ends with .sql gets plain text [default:
+    /// APP-SERVICE.dump, .sql or .rdb]
+    #[arg(value_name = "FILE")]
+    pub file: Option<PathBuf>,
 }

@@ -449,6 +449,13 @@ Examples:
 
 It only changes the manifest; `atoll deploy` starts the database.";
 
+pub(super) const DB: &str = "\
+Examples:
+  atoll db import db latest.dump                 a dump of pg_dump or mysqldump, or a snapshot of Redis
+  atoll db import db postgres://ann:secret@db.example.com/shop
+  atoll db export shop/db
+  atoll db export db shop.sql";
+
 pub(super) const CONNECT: &str = "\
 Examples:
   atoll connect db                               a database of the app in ./atoll.toml

@@ -7,7 +7,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Everyday commands", "launch deploy status logs open exec env secrets scale rollback dashboard"),
     ("Get started", "dev login init import convert doctor"),
     ("Apps", "apps services instances revisions plan release restart delete"),
-    ("Jobs and data", "run jobs add connect forward volumes backups"),
+    ("Jobs and data", "run jobs add connect db forward volumes backups"),
     ("Traffic", "domains certs dns routes cache addresses protection policy"),
     ("Observe", "events history top explain graph endpoints usage alerts"),
     ("Access", "whoami logout context invite members orgs tokens audit"),

@@ -58,7 +58,7 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["ps scale"], "`atoll scale web fra=3` sets the instances of a service in a region"),
     (&["proxy", "tunnel"], "`atoll forward SERVICE PORT` leads a local port to an instance"),
     (
-        &["postgres", "pg", "psql", "redis", "mysql", "db", "addons"],
+        &["postgres", "pg", "psql", "redis", "mysql", "addons"],
         "`atoll add postgres` adds a database (also redis, mysql), and `atoll connect db` opens its client",
     ),
     (&["certs add", "certs create"], "`atoll domains add DOMAIN` adds a domain, and gets its certificate"),

@@ -54,7 +54,7 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
         true => DatabaseRuntime::Host,
     });
     let image = (runtime == DatabaseRuntime::Image)
-        .then(|| args.image.clone().unwrap_or_else(|| args.database.image().to_owned()));
+        .then(|| args.image.clone().unwrap_or_else(|| args.database.image()));
     let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
     let service = DatabaseService { database: args.database, name, region, runtime, image };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());

@@ -141,6 +141,7 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         | Command::Run(_)
         | Command::Forward(_)
         | Command::Connect(_)
+        | Command::Db(_)
         | Command::Scale(_) => Flag,
         Command::Plan(_)
         | Command::Import(_)

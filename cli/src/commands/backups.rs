@@ -8,7 +8,7 @@ use super::volumes::progress::{recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::apps::ServiceView;
 use atoll_api_types::decode;
@@ -124,24 +124,34 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
 async fn create(of: &str, global: &Global) -> Outcome {
     let (app, service) = super::support::app_and_service(of)?;
     let api = api_to_change(global)?;
+    let asked = back_up(&api, app, service).await?;
+    match global.output {
+        Format::Json => out::json(&asked),
+        Format::Table => out::note("done; `atoll backups` lists them"),
+    }
+    Ok(())
+}
+
+/// Backs a service's volumes up, and waits for that. Returns control's response to the request.
+pub(super) async fn back_up(api: &Api, app: &str, service: &str) -> Outcome<Value> {
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
-    note_missing(&api, (app, service), &sets).await;
+    note_missing(api, (app, service), &sets).await;
     out::note(&match sets.len() {
         1 => "backing up the volumes of 1 instance".to_owned(),
         count => format!("backing up the volumes of {count} instances"),
     });
     let (start, last_note) = (Instant::now(), Cell::new(None));
     for set in &sets {
-        wait(&api, app, set, async |volumes| {
+        wait(api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure);
             if let Some(note) = super::volumes::queue_note(volumes).filter(|_| result.is_none())
                 && last_note.replace(Some(note.clone())).as_ref() != Some(&note)
             {
                 out::note(&note);
             }
-            if result.is_none() && volumes.instance.is_none() && is_removed(&api, app, service).await {
+            if result.is_none() && volumes.instance.is_none() && is_removed(api, app, service).await {
                 return Some(Err(format!("{app}/{service} is not deployed: the backup follows its next deploy")));
             }
             let result = result.or_else(|| {
@@ -159,14 +169,18 @@ async fn create(of: &str, global: &Global) -> Outcome {
             Some(result)
         })
         .await?;
-        recoverable(&api, app, set).await?;
+        recoverable(api, app, set).await?;
     }
-    inconsistency::note_newest(&api, app, &sets).await;
-    match global.output {
-        Format::Json => out::json(&asked),
-        Format::Table => out::note("done; `atoll backups` lists them"),
-    }
-    Ok(())
+    inconsistency::note_newest(api, app, &sets).await;
+    Ok(asked)
+}
+
+/// The id of a service's newest backup.
+pub(super) async fn newest(api: &Api, app: &str, service: &str) -> Outcome<String> {
+    let all: Vec<BackupView> = api.list_as(&format!("/v1/backups?app={}", encode(app))).await?;
+    let newest =
+        all.into_iter().filter(|backup| backup.service == service).max_by_key(|backup| backup.created_ms);
+    newest.map(|backup| backup.id).ok_or_else(|| Failure::failed(format!("{app}/{service} has no backup")))
 }
 
 /// Control keeps the request of a service that is not deployed, since only its manifest says how to back it up.

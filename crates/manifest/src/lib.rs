@@ -10,6 +10,7 @@ mod build;
 mod cache;
 mod catalog;
 mod check;
+mod database;
 mod egress;
 mod env;
 mod error;
@@ -35,6 +36,7 @@ mod tls;
 mod traffic;
 
 pub use build::Build;
+pub use database::{DatabaseEngine, DatabasePrograms, DatabaseTemplate};
 pub use error::{ManifestError, PROBLEMS_MAX, Position};
 pub use expand::{VariableError, variables_of};
 pub use route::RouteFile;
@@ -119,8 +121,14 @@ pub fn parse(text: &str, file_name: &str, base_dir: &Path) -> Result<Manifest, V
             return Err(problems.into_errors());
         }
     };
-    let root_section = Section::root(root.get_ref());
-    let manifest = read_root(&root_section, base_dir, &mut problems);
+    let databases = database::read(&Section::root(root.get_ref()), &mut problems);
+    if !problems.is_empty() {
+        // A database without its template would have further errors, which lead nowhere.
+        return Err(problems.into_errors());
+    }
+    let mut root = root.into_inner();
+    database::expand(&mut root, &databases, &mut problems);
+    let manifest = read_root(&Section::root(&root), base_dir, &mut problems);
     match manifest {
         Some(manifest) if problems.is_empty() => {
             #[cfg(test)]

@@ -32,6 +32,10 @@ const TABLES: &[(KeyTable, &str)] = &[
     ),
     (SERVICE, "[service.web]\n@\nrun = [\"./web\"]\n"),
     (keys::service::BUILD, "[service.web]\nrun = [\"./web\"]\n[service.web.build]\n@\n"),
+    (
+        keys::service::DATABASE,
+        "[service.db]\nregion = \"fra\"\n[service.db.database]\n@\nengine = \"postgres\"\nversion = \"17\"\n",
+    ),
     (keys::service::CHECK, "[[service.api.check]]\n@\nkind = \"http\"\npath = \"/\"\n"),
     (keys::service::TIMEOUT, "[service.web]\nrun = [\"./web\"]\n[service.web.timeout]\n@\n"),
     (keys::service::LIMITS, "[service.web]\nrun = [\"./web\"]\n[service.web.limits]\n@\n"),

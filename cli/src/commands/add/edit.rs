@@ -88,8 +88,11 @@ impl ManifestText {
         };
         let edited = self.document.to_string();
         let edited = self.with_line_endings(format!("{}\n\n{secrets}", edited.trim_end()));
-        // Its scripts must not get carriage returns.
-        edited + &service.text()
+        match self.document.get("manifest").and_then(Item::as_integer) {
+            // Its scripts must not get carriage returns.
+            Some(1) => edited + &service.text(1),
+            _ => edited + &self.with_line_endings(service.text(atoll_manifest::VERSION)),
+        }
     }
 }
 
@@ -185,7 +188,7 @@ run = ["./bare"]
 
     #[test]
     fn comments_and_layout_stay() {
-        let url = "URL = \"postgresql://app:${secret:db-password}@db:5432/app\"";
+        let url = "URL = \"postgresql://app:${secret:db-password}@db:5432/app?sslmode=disable\"";
         let expected = BEFORE
             .replace("# sessions\n", "# sessions\ndb-password = { generate = true }\n")
             .replace("# prices\n", "# prices\n  \"db\",\n")
@@ -201,19 +204,23 @@ run = ["./bare"]
     }
 
     #[test]
-    fn every_variant_is_a_complete_service() {
+    fn every_variant_is_the_same_service_in_a_few_keys() {
         for database in [Database::Postgres, Database::Redis, Database::Mysql] {
+            let official = database.image();
             for (runtime, image) in
-                [(Host, None), (Provided, None), (Image, Some(database.image())), (Image, Some("mariadb:11"))]
+                [(Host, None), (Provided, None), (Image, Some(&*official)), (Image, Some("mariadb:11"))]
             {
-                let text = added(BEFORE, database, runtime, image);
-                let manifest = atoll_manifest::parse(&text, "atoll.toml", Path::new("/app"));
-                let manifest = manifest.unwrap_or_else(|errors| panic!("{errors:?}\n{text}"));
-                let db = &manifest.services[&"db".parse::<ServiceName>().unwrap()];
+                let long = added(BEFORE, database, runtime, image).replace("manifest = 1", "manifest = 2");
+                let short = added(&BEFORE.replace("manifest = 1", "manifest = 2"), database, runtime, image);
+                assert!(short.split_once("[service.db]\n").unwrap().1.lines().count() <= 3, "{short}");
+                let [long, short] = [long, short].map(|text| {
+                    let manifest = atoll_manifest::parse(&text, "atoll.toml", Path::new("/app"));
+                    manifest.unwrap_or_else(|errors| panic!("{errors:?}\n{text}"))
+                });
+                assert_eq!((&short.services, &short.builds), (&long.services, &long.builds));
+                let db = &short.services[&"db".parse::<ServiceName>().unwrap()];
                 assert_eq!(db.regions.keys().map(RegionName::as_str).collect::<Vec<_>>(), ["was"]);
-                assert_eq!((db.image.is_some(), db.volumes.len(), db.checks.len()), (image.is_some(), 1, 1));
-                assert_ne!(db.working_dir, "/app", "hosts don't have the manifest's folder");
-                assert!(!db.backup.before.is_empty() && !db.backup.exclude.is_empty());
+                assert_eq!(db.image.is_some(), image.is_some());
             }
         }
     }

@@ -1,10 +1,8 @@
-//! The manifest text of each database.
-//!
-//! In a template, `@word@` is a placeholder, and a line that begins with `?VARIANT ` is only for that variant: `image` or
-//! `program`, which is either `host` or `provided`; and `mysql` or `mariadb`.
+//! The manifest text of a new database, and the variables of its clients.
 
 use crate::args::{Database, DatabaseRuntime};
 use atoll_detect::ConnectionPart;
+use atoll_manifest::{DatabaseEngine, DatabasePrograms, DatabaseTemplate};
 use atoll_model::{RegionName, ServiceName};
 
 /// A database, as a service of an app.
@@ -21,7 +19,7 @@ pub(super) struct DatabaseService {
 impl DatabaseService {
     /// The name of the secret with its password.
     pub(super) fn secret(&self) -> String {
-        format!("{}-password", self.name)
+        DatabaseTemplate::secret(self.name.as_str())
     }
 
     pub(super) fn url(&self) -> String {
@@ -38,7 +36,10 @@ impl DatabaseService {
         };
         match part {
             ConnectionPart::Url => {
-                format!("{}://{user}:{password}@{host}:{port}{path}", scheme.unwrap_or(usual))
+                // The mesh encrypts, and Go's lib/pq would insist on TLS. SQLAlchemy's other drivers refuse the option.
+                let is_libpq = self.database == Database::Postgres && scheme.is_none();
+                let options = if is_libpq { "?sslmode=disable" } else { "" };
+                format!("{}://{user}:{password}@{host}:{port}{path}{options}", scheme.unwrap_or(usual))
             }
             ConnectionPart::JdbcUrl => format!("jdbc:{usual}://{host}:{port}{path}"),
             ConnectionPart::Host => host.to_string(),
@@ -50,52 +51,51 @@ impl DatabaseService {
         }
     }
 
-    /// Its tables in the manifest.
-    pub(super) fn text(&self) -> String {
-        let template = match self.database {
-            Database::Postgres => include_str!("templates/postgres.toml.in"),
-            Database::Redis => include_str!("templates/redis.toml.in"),
-            Database::Mysql => include_str!("templates/mysql.toml.in"),
+    /// Its table in a manifest of this version.
+    pub(super) fn text(&self, manifest_version: u8) -> String {
+        let Self { name, region, .. } = self;
+        let engine @ DatabaseEngine { version, .. } = self.database.engine();
+        let programs = match (&self.image, self.runtime) {
+            (Some(image), _) => DatabasePrograms::Image(image.clone()),
+            (None, DatabaseRuntime::Host) => DatabasePrograms::Host,
+            (None, _) => DatabasePrograms::Provided((*version).to_owned()),
         };
-        // Debian has MariaDB in place of MySQL.
-        let is_mariadb = self.runtime == DatabaseRuntime::Host
-            || self.image.as_ref().is_some_and(|image| image.contains("mariadb"));
-        let mut variants = match self.runtime {
-            DatabaseRuntime::Image => vec!["image"],
-            DatabaseRuntime::Provided => vec!["program", "provided"],
-            DatabaseRuntime::Host => vec!["program", "host"],
-        };
-        variants.push(if is_mariadb { "mariadb" } else { "mysql" });
-        let lines = template.split_inclusive('\n').filter_map(|line| {
-            match line.strip_prefix('?').and_then(|rest| rest.split_once(' ')) {
-                Some((variant, line)) => variants.contains(&variant).then_some(line),
-                None => Some(line),
+        if manifest_version < 2 {
+            // COMPAT(3a0bc0ae): earlier clients must be able to read the file, and scripts may edit its `run`.
+            let (name, size, arguments) = (name.as_str(), None, Vec::new());
+            return DatabaseTemplate { engine, name, programs, size, arguments }.text(Some(region.as_str()));
+        }
+        let (keys, image) = match programs {
+            DatabasePrograms::Image(image) if image != self.database.image() => {
+                (String::new(), format!("image    = {}\n", toml_edit::Value::from(image)))
             }
-        });
-        let [server, client] = if is_mariadb { ["mariadbd", "mariadb"] } else { ["mysqld", "mysql"] };
-        let values = [
-            ("@name@", self.name.as_str()),
-            ("@region@", self.region.as_str()),
-            ("@secret@", &self.secret()),
-            ("@unprivileged@", if self.image.is_some() { "" } else { "$$unprivileged " }),
-            ("@server@", server),
-            ("@client@", client),
-            ("@image@", &toml_edit::Value::from(self.image.as_deref().unwrap_or_default()).to_string()),
-        ];
-        values
-            .iter()
-            .fold(lines.collect(), |text: String, (placeholder, value)| text.replace(placeholder, value))
+            DatabasePrograms::Image(_) => (format!(r#", version = "{version}""#), String::new()),
+            DatabasePrograms::Provided(_) => {
+                (format!(r#", version = "{version}", runtime = "provided""#), String::new())
+            }
+            DatabasePrograms::Host => (r#", runtime = "host""#.to_owned(), String::new()),
+        };
+        format!(
+            "[service.{name}]\ndatabase = {{ engine = \"{}\"{keys} }}\n{image}region   = \"{region}\"\n",
+            engine.name
+        )
     }
 }
 
 impl Database {
-    /// The official image. Its tag pins the format of the data files.
-    pub(super) const fn image(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres:17",
-            Self::Redis => "redis:8",
-            Self::Mysql => "mysql:8.4",
-        }
+    fn engine(self) -> &'static DatabaseEngine {
+        let name = match self {
+            Self::Postgres => "postgres",
+            Self::Redis => "redis",
+            Self::Mysql => "mysql",
+        };
+        DatabaseEngine::named(name).expect("the manifest knows all three")
+    }
+
+    /// The official image.
+    pub(super) fn image(self) -> String {
+        let DatabaseEngine { name, version, .. } = self.engine();
+        format!("{name}:{version}")
     }
 
     /// Debian's packages with its programs.

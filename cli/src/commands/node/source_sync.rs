@@ -4,7 +4,7 @@
 use super::git_hook;
 use crate::args::{AddArgs, Database, DatabaseRuntime, DeployArgs, Global, InitArgs};
 use crate::commands::add::edit::ManifestText;
-use crate::commands::connect::database_of;
+use crate::commands::db::database_of;
 use crate::commands::init::{Draft, FILE};
 use crate::commands::{add, api, deploy, launch, scaffold};
 use crate::failure::{self, Failure, Outcome};

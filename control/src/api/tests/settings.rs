@@ -352,7 +352,10 @@ async fn every_key_has_an_effect_or_is_refused_and_the_plan_names_it() {
 fn every_table_of_the_page_is_tried() {
     let headings = PAGE.lines().filter_map(|line| line.strip_prefix("## `")?.strip_suffix('`'));
     // A build's keys are no part of a deploy, which has only its result. The system tests of builds try them.
-    for heading in headings.filter(|heading| *heading != "[service.NAME.build]") {
+    // The parser turns a database's keys into those of a service.
+    for heading in
+        headings.filter(|heading| !["[service.NAME.build]", "[service.NAME.database]"].contains(heading))
+    {
         assert!(TABLES.iter().any(|(known, ..)| *known == heading), "{heading}");
     }
 }

@@ -2,6 +2,35 @@
 
 use super::{KeyTable, key_table};
 
+pub(crate) const DATABASE: KeyTable = key_table! {
+    "`[service.NAME.database]`";
+    "engine" {
+        example: r#"engine = "redis""#,
+        default: "required",
+        text: r#"`"postgres"`, `"redis"` or `"mysql"`"#,
+    }
+    "version" {
+        example: r#"version = "17""#,
+        default: "that of `image`, or of the hosts' packages",
+        text: "The tag of the official image, or the version from conda-forge",
+    }
+    "runtime" {
+        example: r#"runtime = "provided""#,
+        default: r#"`"image"`"#,
+        text: r#"`"image"`: a container. `"provided"`: programs from conda-forge. `"host"`: the hosts' own programs"#,
+    }
+    "size" {
+        example: r#"size = "20GiB""#,
+        default: "no limit",
+        text: "The [size](../guides/apps/volumes.md#size) of its volume",
+    }
+    "settings" {
+        example: r#"settings = { max_connections = "200" }"#,
+        default: "none",
+        text: "The server's options, by the names in its own manual. Each value is a string",
+    }
+};
+
 pub(crate) const BUILD: KeyTable = key_table! {
     "`[service.NAME.build]`";
     "context" {

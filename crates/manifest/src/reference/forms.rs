@@ -13,6 +13,8 @@ const CHOICES: &[&str] = &[
     "service.egress_via",
     "service.restart",
     "service.check.kind",
+    "service.database.engine",
+    "service.database.runtime",
     "service.concurrency.unit",
     "service.outlier.when_all_bad",
     "service.release.strategy",

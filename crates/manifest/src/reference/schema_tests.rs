@@ -145,6 +145,8 @@ fn table_with(path: &str, key: &str, value: Value) -> Value {
         }
         (".service.fra", "discover" | "tls") => json!({ "endpoints": ["a:1"] }),
         (".service.fra", "build") => json!({}),
+        (".service.fra", "database") => json!({ "region": "fra" }),
+        (".service.fra.database", _) => json!({ "engine": "redis", "version": "8" }),
         (".service.fra", _) => json!({ "image": "a.b/c", "volume": [{ "name": "a" }] }),
         (".service.fra.egress", _) => json!({ "to": "https://a.example" }),
         (".service.fra.image", _) => json!({ "name": "a.b/c", "user": "a" }),

@@ -29,6 +29,11 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             the service](../guides/apps/builds.md)",
         restarts: fields!(built),
     }
+    "database" {
+        example: "[service.NAME.database]",
+        default: "none",
+        text: "Makes it a PostgreSQL, Redis or MySQL [database](../guides/apps/databases.md), in place of `run`",
+    }
     "entrypoint" {
         example: r#"entrypoint = ["/entry"]"#,
         default: "the image's",

@@ -1,7 +1,10 @@
 //! Databases of `atoll add`, with the real PostgreSQL, Redis, MySQL and MariaDB.
 
+mod dumps;
+
 use atoll_testkit::{Atoll, CliOutput, Options, Platform, containers, require, wait_until};
 use std::fs;
+use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -17,7 +20,7 @@ os.environ["MYSQL_PWD"] = urllib.parse.unquote(url.password)
 words = {
     "postgresql": ["psql", "-qAt", "-v", "ON_ERROR_STOP=1", text],
     "redis": ["redis-cli", "-e", "--no-auth-warning", "-u", text],
-    "mysql": ["mariadb", "-N", "-h", url.hostname, "-P", str(url.port), "-u", url.username, url.path[1:]],
+    "mysql": ["mariadb", "-Nn", "-h", url.hostname, "-P", str(url.port), "-u", url.username, url.path[1:]],
 }[url.scheme]
 os.execvp(words[0], words)
 "#;
@@ -104,8 +107,18 @@ impl Database {
         )
     }
 
+    /// Opens a connection, and keeps it idle until it is dropped, as an app's pool does.
+    fn pool(&self, atoll: &Atoll) -> Client {
+        let mut command = atoll.command();
+        command.args(["exec", "shop/web", "--", "python3", "client.py", self.variable]);
+        let mut client = Client(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        client.0.stdin.as_mut().unwrap().write_all(self.read.as_bytes()).unwrap();
+        client.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        client
+    }
+
     /// Adds rows until it is dropped.
-    fn writer(&self, atoll: &Atoll) -> Writer {
+    fn writer(&self, atoll: &Atoll) -> Client {
         let script =
             format!("seq 1 100000000 | sed \"s/.*/{}/\" | python3 client.py {}", self.write, self.variable);
         let mut command = atoll.command();
@@ -113,13 +126,13 @@ impl Database {
             .args(["exec", "shop/web", "--", "sh", "-c", &script])
             .stdin(Stdio::null())
             .stdout(Stdio::null());
-        Writer(command.spawn().unwrap())
+        Client(command.spawn().unwrap())
     }
 }
 
-struct Writer(Child);
+struct Client(Child);
 
-impl Drop for Writer {
+impl Drop for Client {
     fn drop(&mut self) {
         let _ended = self.0.kill();
         let _status = self.0.wait();
@@ -243,6 +256,7 @@ fn restore_under_load(options: Options, databases: &[Database], add_flags: &[&st
             backups.as_array().unwrap().iter().find(|backup| backup["service"] == database.kind).unwrap();
         let verification = atoll.run(&["backups", "verify", &database.service()]).expect_code(0);
         assert!(verification.stderr.contains("became healthy"), "{verification:?}");
+        let _pool = database.pool(&atoll);
         let _done = atoll.run(&["backups", "restore", backup["id"].as_str().unwrap()]).expect_code(0);
         let restored = rows(&database.connect(&atoll, database.read).expect_code(0)).unwrap();
         assert!(
@@ -258,6 +272,7 @@ fn restore_under_load(options: Options, databases: &[Database], add_flags: &[&st
         // A restart does not go back to the backup.
         let next = database.write.replace('&', &(restored + 1).to_string()).replace(r"\n", "\n");
         let _done = database.connect(&atoll, &format!("{next}\n")).expect_code(0);
+        let _pool = database.pool(&atoll);
         let _done = atoll.run(&["restart", &database.service()]).expect_code(0);
         assert_eq!(rows(&database.connect(&atoll, database.read)), Some(restored + 1), "{}", database.kind);
     }
@@ -291,7 +306,7 @@ fn restore_under_load(options: Options, databases: &[Database], add_flags: &[&st
     let refused = atoll.run(&["restart", "shop/redis"]);
     assert!(refused.code != 0 && refused.stderr.contains("live/ is gone"), "{refused:?}");
     let logs = atoll.run(&["logs", "shop"]).expect_code(0).stdout;
-    assert!(!logs.contains("$c@d"), "{logs}");
+    assert!(!logs.contains("$c@d") && !logs.contains("SIGKILL"), "{logs}");
 }
 
 /// A power cut can leave a file with its new length, and without its last content.

@@ -1,0 +1,183 @@
+//! Finds a database's service, and runs scripts beside its instance.
+
+use super::scripts::Scripts;
+use crate::api::{Api, FrameSender, encode};
+use crate::args::{Database, Global};
+use crate::commands::{api, service_selection, support};
+use crate::failure::{Failure, Outcome};
+use crate::out;
+use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, Target};
+use bytes::Bytes;
+use clap::ValueEnum;
+use serde_json::Value;
+use std::fmt;
+use tokio::sync::mpsc;
+
+/// The label that says which database a service is.
+const LABEL: &str = "database";
+/// How much of a script's standard error is kept, from its end.
+const MESSAGES_BYTES_MAX: usize = 4 << 10;
+
+/// A deployed database. It is displayed as `APP/SERVICE`.
+pub(in crate::commands) struct RemoteDatabase {
+    pub(super) api: Api,
+    pub(super) app: String,
+    pub(super) service: String,
+    pub(super) database: Database,
+    instances_max: u64,
+}
+
+/// The input of a script. It ends when all senders are gone.
+pub(super) type Input = mpsc::Receiver<Bytes>;
+
+impl RemoteDatabase {
+    pub(in crate::commands) async fn find(of: &str, global: &Global) -> Outcome<Self> {
+        let of = service_selection::resolve(Some(of), global).await?;
+        let (app, service) = support::app_and_service(&of)?;
+        let (shown, api) = (out::harmless(&of), api(global)?);
+        let detail = api.get(&format!("/v1/apps/{}", encode(app))).await?;
+        let revision =
+            detail["spec"].get(service).filter(|revision| !revision.is_null()).ok_or_else(|| {
+                Failure::failed(format!("there is no service {shown}"))
+                    .fix("`atoll services` lists services; a new one needs `atoll deploy`")
+            })?;
+        let database = database_of(&revision["spec"]).ok_or_else(|| {
+            Failure::failed(format!("{shown} is not known as PostgreSQL, Redis or MySQL")).fix(format!(
+                "give it `labels = {{ {LABEL} = \"postgres\" }}`, \"redis\" or \"mysql\", or run a client with `atoll exec`"
+            ))
+        })?;
+        let regions =
+            revision["spec"]["regions"].as_object().into_iter().flat_map(|regions| regions.values());
+        let instances_max = regions.filter_map(|scale| scale["max"].as_u64()).sum();
+        Ok(Self { api, app: app.to_owned(), service: service.to_owned(), database, instances_max })
+    }
+
+    /// Like [`Self::find`], for commands that must not pick one of several instances.
+    pub(super) async fn find_single(of: &str, global: &Global) -> Outcome<Self> {
+        let remote = Self::find(of, global).await?;
+        match remote.instances_max {
+            0 | 1 => Ok(remote),
+            _ => Err(Failure::failed(format!("{remote} has several instances, each with its own data"))
+                .fix("run the database's own tools with `atoll exec --instance`")),
+        }
+    }
+
+    pub(super) fn scripts(&self) -> &'static Scripts {
+        Scripts::of(self.database)
+    }
+
+    /// The command that opens the database's client.
+    pub(in crate::commands) fn client(&self, arguments: Vec<String>) -> Vec<String> {
+        let Scripts { login, client, .. } = self.scripts();
+        shell(&format!("{login}\n{client}"), "connect", arguments)
+    }
+
+    /// Runs a script to its end, and returns the lines of its standard error. These are the details of a failure too.
+    pub(super) async fn run(
+        &self,
+        (name, script): (&str, &str),
+        arguments: &[&str],
+        input: Option<Input>,
+        mut output: impl FnMut(&[u8]) -> Outcome,
+    ) -> Outcome<Vec<String>> {
+        let Scripts { login, functions, .. } = self.scripts();
+        let arguments = arguments.iter().map(|&word| word.to_owned()).collect();
+        let run = shell(&format!("{login}\nset -e\n{functions}\n{script}"), name, arguments);
+        let request = Request { instance: None, to: Target::Command { run, terminal: None }, dry_run: false };
+        let (sender, mut receiver) = self.api.open_stream(&self.app, &self.service, &request).await?.split();
+        let mut messages = Vec::new();
+        let receive = async {
+            loop {
+                match receiver.next().await? {
+                    Some(Frame::Data(Channel::Error, data)) => {
+                        messages.extend_from_slice(&data);
+                        messages.drain(..messages.len().saturating_sub(MESSAGES_BYTES_MAX));
+                    }
+                    Some(Frame::Data(_, data)) => output(&data)?,
+                    Some(Frame::Ended(exit)) => return Ok(exit),
+                    Some(Frame::Close(_) | Frame::WindowSize(_)) => {}
+                    None => return Err(Failure::failed("the database's host went away")),
+                }
+            }
+        };
+        let exit = tokio::select! {
+            exit = receive => exit,
+            never = send(sender, input) => match never {},
+        };
+        let exit = self.api.check_token_after(exit).await?;
+        let lines = Vec::from_iter(String::from_utf8_lossy(&messages).lines().map(out::harmless));
+        match (exit.status, exit.signal) {
+            (0, 0) => Ok(lines),
+            _ => Err(Failure::failed(format!("the {name} has failed")).details(lines)),
+        }
+    }
+}
+
+impl fmt::Display for RemoteDatabase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.app, self.service)
+    }
+}
+
+fn shell(script: &str, name: &str, arguments: Vec<String>) -> Vec<String> {
+    ["sh", "-c", script, name].map(str::to_owned).into_iter().chain(arguments).collect()
+}
+
+/// Never returns: after a failure, the other direction finds out why.
+async fn send(mut sender: FrameSender, input: Option<Input>) -> std::convert::Infallible {
+    let (mut input, mut is_open) = (input.unwrap_or_else(|| mpsc::channel(1).1), true);
+    let mut ping = tokio::time::interval(FrameSender::PING_EVERY);
+    let mut pending = Bytes::new();
+    loop {
+        let sent = match pending.len().min(DATA_BYTES_MAX) {
+            0 => tokio::select! {
+                data = input.recv(), if is_open => {
+                    is_open = data.is_some();
+                    pending = data.unwrap_or_default();
+                    if is_open { Ok(()) } else { sender.send(&Frame::Close(Channel::Input)).await }
+                }
+                _ = ping.tick() => sender.ping().await,
+            },
+            length => sender.send(&Frame::Data(Channel::Input, pending.split_to(length))).await,
+        };
+        if sent.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// Reads a specification as JSON, which may be of a newer version. Goes by the service's label, or else by the name of its image or program.
+pub(in crate::commands) fn database_of(spec: &Value) -> Option<Database> {
+    if let Some(label) = spec["labels"][LABEL].as_str() {
+        return Database::from_str(label, true).ok();
+    }
+    let path = spec["image"]["reference"].as_str().or_else(|| spec["run"][0].as_str())?;
+    match path.rsplit('/').next()?.split([':', '@']).next()? {
+        "postgres" | "postgis" | "pgvector" | "timescaledb" => Some(Database::Postgres),
+        "redis" | "redis-server" | "valkey" => Some(Database::Redis),
+        "mysql" | "mysqld" | "mariadb" | "mariadbd" => Some(Database::Mysql),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_database_is_known_by_its_label_image_or_program() {
+        for (spec, expected) in [
+            (json!({ "labels": { "database": "mysql" }, "run": ["sh"] }), Some(Database::Mysql)),
+            (
+                json!({ "image": { "reference": "a.example:5000/postgres:17@sha256:1" } }),
+                Some(Database::Postgres),
+            ),
+            (json!({ "run": ["/usr/bin/redis-server"] }), Some(Database::Redis)),
+            (json!({ "image": { "reference": "a.example/postgres/admin:1" } }), None),
+            (json!({}), None),
+        ] {
+            assert_eq!(database_of(&spec), expected, "{spec}");
+        }
+    }
+}
