@@ -3,7 +3,7 @@
 mod internet;
 
 use atoll_testkit::containers::{Engine, write_image};
-use atoll_testkit::{CliOutput, network, processes, require, wait_for, wait_until};
+use atoll_testkit::{CliOutput, Platform, network, processes, require, wait_for, wait_until};
 use atoll_tests::{client_script, python_with_grpc};
 use internet::{API, App, Internet, OPEN, OWN, PUBLIC, SOON};
 use internet::{make_certificates, manifest, start_platform, start_server};
@@ -44,6 +44,16 @@ fn assert_has(output: &str, part: &str) {
     assert!(output.contains(part), "expected `{part}` in: {output}");
 }
 
+/// With `manifest = 2`, the rules hold without a proxy, which would hide the instance's own address.
+fn check_network_identity(platform: &Platform) {
+    let text = manifest("second", &format!("files = []\negress = [{LIMITED}]"))
+        .replace("manifest = 1", "manifest = 2");
+    platform.deploy(&platform.manifest("second", &text));
+    let script = "echo $http_proxy$https_proxy; curl -sS https://api.test/v1/a https://api.test/admin";
+    let output = platform.atoll().run(&["exec", "second/web", "--", "sh", "-c", script]).stdout;
+    assert!(output.starts_with("\nGET /v1/a Bearer sesame 0") && output.contains(REFUSED), "{output}");
+}
+
 #[test]
 fn a_rule_limits_methods_and_paths_and_adds_a_secret() {
     require!("basics", "root", "namespaces", "ip", "nft");
@@ -81,6 +91,7 @@ fn a_rule_limits_methods_and_paths_and_adds_a_secret() {
         internet.platform.metric(&host, "atoll_host_egress_certificates_total") == 1.0
     });
     the_ca_is_private_and_outlives_restarts(&shop);
+    check_network_identity(&internet.platform);
 }
 
 fn nothing_gets_around_the_limits(shop: &App<'_>) {
