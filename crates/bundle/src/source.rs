@@ -28,8 +28,8 @@ pub struct SourceRules {
 }
 
 /// Packs a canonical `context` as the folder [`SOURCE_FOLDER`]. Links that lead out of it or nowhere are left out, and
-/// named in [`PackedBundle::passed`].
-pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, PackError> {
+/// named in [`PackedBundle::passed`]. Also returns the files and folders that only a `.gitignore` has left out.
+pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<(PackedBundle, Vec<String>), PackError> {
     let mut filter = SourceFilter::new(context, rules)?;
     let mut found = find(context, &mut |path, facts| filter.keeps(path, facts.is_dir()))?;
     let packed: HashSet<String> = found
@@ -59,7 +59,7 @@ pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, 
     }
     let mut bundle = found.into_bundle(context)?;
     bundle.passed.extend(strays.iter().map(|link| link.path().to_owned()));
-    Ok(bundle)
+    Ok((bundle, filter.ignored))
 }
 
 /// Selects the files in a canonical `context` that git ignores, unless `.atollignore` takes them in.
@@ -95,6 +95,8 @@ struct SourceFilter<'a> {
     tracked: HashSet<&'a str>,
     /// Folders that git ignores, and that are entered for their tracked files.
     entered: HashSet<PathBuf>,
+    /// What only git ignores.
+    ignored: Vec<String>,
 }
 
 impl<'a> SourceFilter<'a> {
@@ -120,8 +122,16 @@ impl<'a> SourceFilter<'a> {
         let tracked =
             rules.tracked.iter().flat_map(|path| crate::path::ancestors(path).chain([path.as_str()]));
         let tracked = tracked.collect();
-        let mut filter =
-            Self { context, rules, own, docker, git: HashMap::new(), tracked, entered: HashSet::new() };
+        let mut filter = Self {
+            context,
+            rules,
+            own,
+            docker,
+            git: HashMap::new(),
+            tracked,
+            entered: HashSet::new(),
+            ignored: Vec::new(),
+        };
         let in_repository =
             |folder: &&Path| rules.git_root.as_ref().is_some_and(|root| folder.starts_with(root));
         for folder in context.ancestors().take_while(in_repository) {
@@ -189,6 +199,9 @@ impl<'a> SourceFilter<'a> {
         if is_ignored && is_tracked && is_folder {
             self.entered.insert(place.to_owned());
         }
+        if is_ignored && !is_tracked {
+            self.ignored.push(path.to_owned());
+        }
         !is_ignored || is_tracked
     }
 }
@@ -247,7 +260,14 @@ mod tests {
             installs: true,
             ..SourceRules::default()
         };
-        let bundle = pack_source(&top.join("app"), &rules).unwrap();
+        let (bundle, ignored) = pack_source(&top.join("app"), &rules).unwrap();
+        assert!(
+            ignored.iter().all(|path| bundle
+                .list
+                .entries()
+                .iter()
+                .all(|entry| entry.path() != format!("source/{path}")))
+        );
         let paths = bundle.list.entries().iter().filter_map(|entry| entry.path().strip_prefix("source/"));
         paths.filter(|path| !path.ends_with("ignore")).collect::<Vec<_>>().join(" ")
     }

@@ -47,7 +47,7 @@ pub(super) async fn pack(
         )
     });
     let packed = packed.await.map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))?;
-    let packed = packed.map_err(|error| {
+    let (packed, ignored) = packed.map_err(|error| {
         Failure::usage(out::harmless(&fault(manifest, service, error.to_string()).to_string()))
     })?;
     let can_relink = build.has_commands() && build.image.is_none() && recipe.site.is_none();
@@ -63,14 +63,19 @@ pub(super) async fn pack(
         let own = recipe.command.iter().map(|command| format!("(\n{command}\n)"));
         recipe.command = Some(Vec::from_iter(own.chain(steps)).join("\n"));
     }
-    if let Some(names) = omitted.chunks(NAMED_MAX).next() {
-        let more = omitted.len() - names.len();
+    let note = |paths: &[&str], why: &str| {
+        let Some(names) = paths.chunks(NAMED_MAX).next() else { return };
+        let more = paths.len() - names.len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        out::note(&out::harmless(&format!(
-            "{service}  left out {}{more}: sockets, pipes and links to files that are not uploaded. If the app needs such a \
-             link, let its build make it",
-            names.join(", ")
-        )));
+        out::note(&out::harmless(&format!("{service}  left out {}{more}: {why}", names.join(", "))));
+    };
+    note(
+        &omitted,
+        "sockets, pipes and links to files that are not uploaded. If the app needs such a link, let its build make it",
+    );
+    if !build.has_commands() {
+        let why = "git ignores these, although Docker would copy them. Add `!PATH` to .atollignore for each that the image needs";
+        note(&Vec::from_iter(ignored.iter().map(String::as_str)), why);
     }
     let dotenv = format!("{SOURCE_FOLDER}/.env");
     if has_dotenv && packed.list.entries().iter().all(|entry| entry.path() != dotenv) {
@@ -106,6 +111,7 @@ fn pack_placeholder(folder: &Path) -> Outcome<PackedBundle> {
     std::fs::write(folder.join("README"), "This service has none of the app's files.\n")
         .map_err(|error| failure::io(format!("cannot write to {}", folder.display()), &error))?;
     pack_source(folder, &SourceRules::default())
+        .map(|(packed, _)| packed)
         .map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))
 }
 
