@@ -119,6 +119,14 @@ pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
             set.switch_warning
         )));
     }
+    let is_peer =
+        |set: &VolumesView| set.service == new.service && set.id != new.id && set.instance.is_some();
+    if all.iter().any(|set| is_peer(set) && set.state != VolumeState::Replaced) {
+        out::note(
+            "warning: with other volumes, the instance has another `$ATOLL_ADDRESS` and `$ATOLL_HOSTNAME`. If the service's \
+             instances know each other by those, introduce them again, as with CLUSTER MEET in Redis",
+        );
+    }
     let is_replaced = |old: &&VolumesView| old.state == VolumeState::Replaced && old.service == new.service;
     let lost = all.iter().filter(is_replaced).filter(|old| old.host_lost);
     for host in lost.map(|old| &old.host).collect::<std::collections::BTreeSet<_>>() {
