@@ -217,7 +217,7 @@ fn changed_owner(cluster: &ClusterName, now: &ServiceSpec, next: &ServiceSpec) -
     (owner != *from && next.mounted_volumes().next().is_some()).then(|| Abandonment {
         description: format!(
             "`{}` no longer gets the data of the volume `{name}` of `{from}`, and goes on with the volumes of `{owner}`; \
-             to keep the data, `{from}` must go on mounting it",
+             to keep the data, both must go on mounting it from `{from}`",
             cluster.service
         ),
         needs_confirmation: true,

@@ -90,7 +90,11 @@ fn refuse_unshared(drafts: &[Draft], deployed: Option<&DeployedApp>, notes: &mut
             .flat_map(|other| &other.service.settings.mounts)
             .any(|mount| mount.source == *source);
         let is_twice = draft.service.volumes.iter().filter(|other| other.source == *source).count() > 1;
-        if is_twice || (owner.is_none() && (overlaps || is_uploaded || has_replicas(draft))) {
+        if is_uploaded && owner.is_none() {
+            let why = "another service mounts this folder read-only, and would get an uploaded copy that never changes: \
+                       use a named volume in both";
+            notes.todo(*line, key, format!("these would share no files: {why}"));
+        } else if is_twice || (owner.is_none() && (overlaps || has_replicas(draft))) {
             refused.push((&draft.service.name, *line, key));
         }
     }
