@@ -26,6 +26,7 @@ mod generated_secrets;
 mod guards;
 pub(crate) mod history;
 pub(crate) mod host_names;
+pub(crate) mod interruptions;
 pub(crate) mod jobs;
 pub(crate) mod node_support;
 pub(crate) mod nodes;

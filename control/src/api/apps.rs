@@ -290,6 +290,9 @@ pub(super) async fn deploy(
             volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
         }),
     );
+    if options.service.is_none() {
+        refuse_interruptions(&api, &caller.org, &compiled)?;
+    }
     warnings.extend(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
@@ -397,4 +400,13 @@ pub(super) async fn remove(
         Ok((StatusCode::ACCEPTED, Removal { deploy: deploy.to_string() }))
     })
     .await
+}
+
+/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
+fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(), Problem> {
+    let found = api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app));
+    match found.into_iter().next().filter(|_| host_names::is_manifest_2(&app.services)) {
+        Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),
+        None => Ok(()),
+    }
 }

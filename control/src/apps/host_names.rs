@@ -15,7 +15,7 @@ use atoll_model::app::{CompiledApp, host_labels, primary_service};
 use atoll_model::{AppName, OrgName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
 
-type Specs = BTreeMap<ServiceName, ServiceSpec>;
+pub(super) type Specs = BTreeMap<ServiceName, ServiceSpec>;
 
 /// The host name of each public service.
 #[must_use]
@@ -211,7 +211,7 @@ pub(super) fn converts_to_manifest_2(change: &Change<'_>, deploy: &Deploy) -> bo
         && is_manifest_2(&specs_after(change, &deploy.org, &deploy.app, Some(deploy)))
 }
 
-pub(super) fn is_manifest_2(specs: &Specs) -> bool {
+pub(crate) fn is_manifest_2(specs: &Specs) -> bool {
     specs.values().any(|spec| spec.network_identity)
 }
 

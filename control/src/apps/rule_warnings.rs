@@ -7,7 +7,7 @@ use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
-use atoll_model::{HostSpec, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{HostSpec, OrgName, Protocol, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// The warnings for a deploy of `app`. With `only`, just that service is deployed.
@@ -17,14 +17,17 @@ pub(crate) fn of_deploy(
     app: &CompiledApp,
     only: Option<&ServiceName>,
 ) -> Vec<String> {
-    let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
+    let deployed = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+    let mut warnings = Vec::from_iter(deployed.filter_map(opaque_port));
+    let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
-    let mut warnings = Vec::from_iter(replaced.iter().filter_map(untested_settings));
+    warnings.extend(replaced.iter().filter_map(untested_settings));
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
         warnings.extend(super::aliases::move_warnings(change, org, app));
+        warnings.extend(super::interruptions::of_deploy(change, org, app));
         if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
             warnings.extend(new_external_route(&stored, app));
         }
@@ -39,6 +42,21 @@ pub(crate) fn of_deploy(
     );
     warnings.extend(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning));
     warnings
+}
+
+/// Warns of rules for requests on a service whose port number is called as TCP, as after the import of a Compose file.
+fn opaque_port((name, spec): (&ServiceName, &ServiceSpec)) -> Option<String> {
+    let (port, named) = spec
+        .ports
+        .iter()
+        .find(|(_, one)| Some(one.port) == spec.fixed_port() && one.protocol == Protocol::Tcp)?;
+    spec.allow.iter().any(|rule| !rule.http.is_empty() || !rule.grpc.is_empty()).then(|| {
+        format!(
+            "`ports.{port}` makes calls to {name}:{} opaque TCP, which a rule with `http` or `grpc` refuses: take that \
+             entry out of `[service.{name}]`",
+            named.port
+        )
+    })
 }
 
 /// Warns of settings that proxies have once for each service, and so only get when a release is promoted.

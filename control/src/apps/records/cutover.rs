@@ -1,7 +1,7 @@
 //! Keeps an app's previous edge ports and `[[allow]]` rules in force while a deploy still needs them.
 
 use super::undone_rules::is_wanted;
-use crate::apps::host_names::{previous_specs, specs_after};
+use crate::apps::host_names::{Specs, previous_specs, specs_after};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Deploy, DeployState, Placement, Revision, Service};
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// What the records of an app's services keep from before its latest deploy.
 #[derive(Default)]
 pub(super) struct Cutover {
-    previous: BTreeMap<ServiceName, ServiceSpec>,
-    wanted: BTreeMap<ServiceName, ServiceSpec>,
+    previous: Specs,
+    wanted: Specs,
     /// The rules that admit outgoing instances, by the service that they call.
     admissions: BTreeMap<ServiceName, Vec<AllowRule>>,
 }
@@ -31,13 +31,16 @@ impl Cutover {
     /// Turns the specification of a service into the one that is published.
     pub(super) fn apply(&self, name: &ServiceName, spec: &mut ServiceSpec) {
         // A port moves at the promotion. Before it, a failure would move it back, and strand what clients have written.
-        let belongs_to_other = |specs: &BTreeMap<ServiceName, ServiceSpec>, listener: &Listener| {
-            let mut others = specs.iter().filter(|(other, _)| *other != name);
-            others.any(|(_, spec)| spec.listeners.iter().any(|other| other.conflicts(listener)))
+        // It moves at once if its service can't serve it any longer.
+        let belongs_to_other = |specs: &Specs, listener: &Listener| {
+            let all =
+                specs.iter().flat_map(|(owner, spec)| spec.listeners.iter().map(move |one| (owner, one)));
+            let mut claims = all.filter(|(owner, one)| *owner != name && one.conflicts(listener));
+            claims.any(|(owner, one)| self.wanted.get(owner).is_none_or(|spec| spec.can_serve(one)))
         };
         spec.listeners.retain(|listener| !belongs_to_other(&self.previous, listener));
         for listener in self.previous.get(name).iter().flat_map(|spec| &spec.listeners) {
-            if belongs_to_other(&self.wanted, listener) {
+            if belongs_to_other(&self.wanted, listener) && spec.can_serve(listener) {
                 spec.listeners.retain(|other| !other.conflicts(listener));
                 spec.listeners.push(listener.clone());
             }
@@ -219,5 +222,18 @@ mod tests {
             assert_eq!(platform.ended(&answer).await, "done");
             assert_eq!(owners(&platform), ["default/shop/next"]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_port_moves_at_once_if_its_service_stops_serving_it() {
+        let (tcp, listeners) = (json!({ "protocol": "tcp" }), json!([{ "name": "main", "port": 20020 }]));
+        let open = json!({ "protocol": "tcp", "listeners": listeners });
+        let (platform, _never_ready) = running(app(&[("old", open.clone()), ("db", tcp)])).await;
+        deploy(&platform, app(&[("old", json!({})), ("db", open), ("next", json!({}))])).await;
+        let clusters = desired::<record::Cluster>(&platform, Kind::CLUSTER).into_values();
+        assert_eq!(
+            Vec::from_iter(clusters.filter(|one| !one.listeners.is_empty()).map(|one| one.name)),
+            ["default/shop/db"]
+        );
     }
 }

@@ -38,6 +38,12 @@ impl ServiceSpec {
         })
     }
 
+    /// Whether it has the port to which a listener leads, with a protocol that suits that.
+    #[must_use]
+    pub fn can_serve(&self, listener: &crate::Listener) -> bool {
+        self.protocol_at(listener.target_port.as_ref()).is_ok_and(|protocol| listener.suits(protocol))
+    }
+
     /// The protocols of all of its ports.
     pub fn protocols(&self) -> impl Iterator<Item = Protocol> {
         self.ports.values().map(|named| named.protocol).chain([self.protocol])

@@ -69,7 +69,7 @@ impl Ports {
             return is_other(self.udp.get(port));
         }
         self.tcp.get(port).is_some_and(|port| {
-            sni.iter().any(|name| is_other(port.of_name(name).or(port.rest())))
+            sni.iter().any(|name| is_other(port.of_name(name).or_else(|| port.rest())))
                 || ((sni.is_empty() || *other_names) && is_other(port.rest()))
         })
     }

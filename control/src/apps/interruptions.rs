@@ -1,0 +1,144 @@
+//! Finds changes that can't be made in one deploy without cutting off what still serves.
+
+use super::effect::starts_release;
+use super::host_names::Specs;
+use super::records::target_of;
+use crate::state::store::Change;
+use crate::state::store::objects::Service;
+use atoll_model::app::CompiledApp;
+use atoll_model::{AllowRule, ClusterName, OrgName, ServiceSpec};
+
+/// Describes each interruption that a deploy of the whole app would cause, and the two deploys that avoid it.
+pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+    let (mut present, mut released) = (Specs::new(), Vec::new());
+    for service in change.list::<Service>(&format!("{org}/{}/", app.app)) {
+        let (name, Some(revision)) = (&service.cluster.service, target_of(change, &service)) else {
+            continue;
+        };
+        if app
+            .services
+            .get(name)
+            .is_some_and(|next| !revision.spec.runs_like(next) && starts_release(&service, next))
+        {
+            released.push(service.cluster.clone());
+        }
+        present.insert(name.clone(), revision.spec);
+    }
+    let revoked =
+        released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
+    revoked.chain(closed_port(&present, &app.services)).collect()
+}
+
+/// A caller's present revision serves through its release, and after an abort. The rules of others change at once.
+fn revoked_access(
+    caller: &ClusterName,
+    released: &[ClusterName],
+    (present, next): (&Specs, &Specs),
+) -> Option<String> {
+    let everything = AllowRule { from: Vec::new(), http: Vec::new(), grpc: Vec::new() };
+    let access = |spec: &ServiceSpec| {
+        let lists_caller = |rule: &&AllowRule| {
+            rule.from.iter().any(|from| from.cluster(&caller.org, &caller.app) == *caller)
+        };
+        Vec::from_iter(
+            spec.allow
+                .iter()
+                .filter(lists_caller)
+                .chain(spec.allow.is_empty().then_some(&everything))
+                .cloned(),
+        )
+    };
+    let (called, _) = present
+        .iter()
+        .filter(|(name, _)| released.iter().all(|one| one.service != **name))
+        .find(|(name, spec)| {
+            next.get(*name)
+                .is_some_and(|next| !access(spec).iter().all(|rule| is_within(rule, &access(next))))
+        })?;
+    let caller = &caller.service;
+    Some(format!(
+        "the present revision of `{caller}` serves until its release is promoted, but would lose access to `{called}` at once. \
+         Change `[[allow]]` in a deploy of its own: afterwards, or first if that revision makes no such calls"
+    ))
+}
+
+fn is_within(rule: &AllowRule, rules: &[AllowRule]) -> bool {
+    let is_unrestricted = |rule: &AllowRule| rule.http.is_empty() && rule.grpc.is_empty();
+    rules.iter().any(is_unrestricted)
+        || (!is_unrestricted(rule)
+            && rule.http.iter().all(|one| rules.iter().any(|other| other.http.contains(one)))
+            && rule.grpc.iter().all(|one| rules.iter().any(|other| other.grpc.contains(one))))
+}
+
+/// An edge port that its service stops serving before the next one has started.
+fn closed_port(present: &Specs, next: &Specs) -> Option<String> {
+    let mut listeners =
+        present.iter().flat_map(|(name, spec)| spec.listeners.iter().map(move |one| (name, one)));
+    listeners.find_map(|(from, listener)| {
+        next.get(from).filter(|spec| !spec.can_serve(listener))?;
+        let mut others = next.iter().filter(|(name, _)| *name != from);
+        let (to, moved) = others.find_map(|(name, spec)| Some((name, spec.listeners.iter().find(|one| one.conflicts(listener))?)))?;
+        present.get(to).is_none_or(|spec| !spec.can_serve(moved)).then(|| {
+            format!(
+                "port {} of the edges would be closed until `{to}` is healthy, because `{from}` stops serving it. Keep the \
+                 `ports` and `protocol` of `{from}` in the deploy that moves it, and change them in the next one",
+                listener.port
+            )
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use std::path::Path;
+
+    fn services(text: &str) -> Specs {
+        let text = format!("manifest = 2\napp = 'shop'\nregions.ams.min = 1\n{text}");
+        atoll_manifest::parse(&text, "atoll.toml", Path::new("/app")).unwrap().compile().services
+    }
+
+    #[test]
+    fn a_released_caller_must_keep_all_its_access() {
+        let with_rule = |rule: &str| {
+            let rule = Some(rule)
+                .filter(|rule| !rule.is_empty())
+                .map(|rule| format!("[[allow]]\nto = 'api'\n{rule}"));
+            services(&format!(
+                "service.api.run = ['a']\nservice.web.run = ['a']\nservice.job.run = ['a']\n{}",
+                rule.unwrap_or_default()
+            ))
+        };
+        let (web, narrow) =
+            (["default/shop/web".parse::<ClusterName>().unwrap()], "from = ['web']\nhttp = ['GET /a']");
+        for (before, after, is_revoked) in [
+            ("from = ['web']", "from = ['job']", true),
+            ("", "from = ['job']", true),
+            ("from = ['web']", narrow, true),
+            (narrow, "from = ['web']\nhttp = ['GET /b', 'GET /a']", false),
+            ("from = ['web', 'job']", "from = ['web']", false),
+            (narrow, "", false),
+        ] {
+            let found = revoked_access(&web[0], &web, (&with_rule(before), &with_rule(after)));
+            assert_eq!(found.is_some(), is_revoked, "{before} to {after}");
+        }
+    }
+
+    #[test]
+    fn a_port_needs_a_service_throughout_its_move() {
+        let (api, raw) = ("[service.api]\nrun = ['a']\nport = 80\n", "ports = { raw = 7001 }\n");
+        let db = "[service.db]\nrun = ['a']\nprotocol = 'tcp'\n";
+        let (at_api, at_db) =
+            ("[[tcp]]\nlisten = 20001\nto = 'api'\nport = 'raw'", "[[tcp]]\nlisten = 20001\nto = 'db'");
+        let is_closed = |before: &[&str], after: &[&str]| {
+            closed_port(&services(&before.concat()), &services(&after.concat())).is_some()
+        };
+        assert!(is_closed(&[api, raw, at_api], &[api, db, at_db]));
+        assert!(
+            !is_closed(&[api, raw, at_api], &[api, raw, db, at_db])
+                && !is_closed(&[api, raw, at_api], &[db, at_db])
+        );
+        assert!(!is_closed(&[api, raw, db, at_api], &[api, db, at_db]));
+    }
+}
