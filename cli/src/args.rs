@@ -140,7 +140,7 @@ pub(crate) enum Command {
     /// Open psql, redis-cli or mysql on a database
     #[command(after_help = examples::CONNECT)]
     Connect(ConnectArgs),
-    /// Import a dump into a database, or export one
+    /// Show a database's state, import or export its data, or upgrade it
     #[command(subcommand, after_help = examples::DB)]
     Db(DbCommand),
     /// Open an app in the browser

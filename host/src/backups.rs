@@ -7,11 +7,12 @@ mod partial_dumps;
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_backup::{
-    Annotations, BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background,
+    Annotations, ArchiveFolder, BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background,
 };
 use atoll_model::ObjectId;
+use atoll_process::clock::unix_ms;
 use atoll_process::fair_share::FairSemaphore;
-use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
+use atoll_wire::node::{ArchiveLog, BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tonic::transport::Channel;
@@ -23,6 +24,7 @@ pub(crate) struct Backups {
     volume_bytes_max: Option<u64>,
     backing_up: FairSemaphore,
     restoring: FairSemaphore,
+    archiving: FairSemaphore,
 }
 
 impl Backups {
@@ -32,15 +34,17 @@ impl Backups {
             volume_bytes_max,
             backing_up: FairSemaphore::new("backups", 1),
             restoring: FairSemaphore::new("restores", 1),
+            archiving: FairSemaphore::new("log-archives", 4),
         }
     }
 
     /// Backs up the volumes in `folder`. `check` says whether they are fit for a backup, and returns its annotations.
-    /// The backup ends soon after this future is dropped.
+    /// `archive` has the log that continues the backup, from that time on. The backup ends soon after this future is dropped.
     pub(crate) async fn back_up(
         self,
         folder: PathBuf,
         question: BackUpVolumes,
+        archive: Option<(ArchiveFolder, u64)>,
         check: impl Future<Output = Result<Annotations, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
@@ -50,7 +54,20 @@ impl Backups {
         let annotations = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up_annotated(&folder, &annotations, &question.exclude, retention, read_back)
+            let kept = repository.back_up_annotated(
+                &folder,
+                &annotations,
+                &question.exclude,
+                retention,
+                read_back,
+            )?;
+            if let Some(((archive, from_ms), newest)) = archive.as_ref().zip(kept.last()) {
+                repository.link_log(archive, *from_ms, newest)?;
+            }
+            if question.has_archive {
+                repository.prune_log(&kept)?;
+            }
+            Ok(kept)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,
@@ -63,6 +80,19 @@ impl Backups {
             generation: kept.generation,
         });
         Ok(kept.collect())
+    }
+
+    /// Moves a log's files to the storage, also while a backup runs. Returns the bytes that this has added there.
+    pub(crate) async fn archive_log(
+        self,
+        folder: ArchiveFolder,
+        question: ArchiveLog,
+    ) -> Result<u64, String> {
+        let _place = self.archiving.acquire(&question.org).await;
+        self.work(question.ticket, question.password, move |repository| {
+            repository.archive_log(&folder, unix_ms())
+        })
+        .await
     }
 
     /// Writes the files of a backup into a set that no instance uses.
@@ -91,6 +121,9 @@ impl Backups {
                     BackupError::Failed(format!("cannot create {}: {cause}", folder.display()))
                 })?;
                 repository.restore(&question.backup, &folder)?;
+                if question.until_ms > 0 {
+                    repository.restore_log(&folder, question.backup_ms, question.until_ms)?;
+                }
                 dump_folder::keep_restored(&folder)
                     .map_err(|cause| BackupError::Failed(format!("cannot rename the dump: {cause}")))?;
                 if question.discard_dump {
@@ -116,8 +149,11 @@ impl Backups {
     /// Reads a repository back. It takes a backup's turn, so that no restore waits for it.
     pub(crate) async fn verify(self, question: RestoreVolumes) -> Result<(), String> {
         let _place = self.backing_up.acquire(&question.org).await;
-        self.work(question.ticket, question.password, move |repository| repository.verify(&question.backup))
-            .await
+        self.work(question.ticket, question.password, move |repository| {
+            repository.verify(&question.backup)?;
+            if question.has_archive { repository.verify_log() } else { Ok(()) }
+        })
+        .await
     }
 
     async fn work<T: Send + 'static>(

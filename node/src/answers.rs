@@ -134,6 +134,9 @@ pub(crate) fn of_roles(
                         Ok(kept) => Answer::Backup(BackupAnswer { kept }),
                         Err(why) => Answer::Error(why),
                     },
+                    Ask::ArchiveLog(question) => {
+                        host.archive_log(question).await.map_or_else(Answer::Error, Answer::Archive)
+                    }
                     Ask::RestoreVolumes(question) => {
                         let why_not = host.restore_volumes(question).await.err();
                         let (serves, why_not) = (why_not.is_none(), why_not.unwrap_or_default());

@@ -154,6 +154,7 @@ impl Question {
             }
             (
                 ask @ (Ask::BackUpVolumes(_)
+                | Ask::ArchiveLog(_)
                 | Ask::RestoreVolumes(_)
                 | Ask::ListVolumes(_)
                 | Ask::ListRetainedData(_)),

@@ -38,6 +38,9 @@ pub(crate) struct DeployArgs {
     /// Whether it fails if it would discard data outside of volumes, since nobody reads its warnings.
     #[arg(skip)]
     pub is_unattended: bool,
+    /// Whether `atoll db upgrade` has prepared a database for its new major version.
+    #[arg(skip)]
+    pub is_upgrade: bool,
     /// The commit that was pushed.
     #[arg(skip)]
     pub source: Option<atoll_api_types::deploys::DeploySource>,

@@ -64,10 +64,41 @@ pub(crate) struct ConnectArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum DbCommand {
+    /// Show a database's instance, its backups, and the times to which it can be restored
+    Status {
+        /// The database's service; without APP, of the app in ./atoll.toml
+        #[arg(value_name = "[APP/]SERVICE")]
+        of: String,
+    },
     /// Replace a database's data with a dump, after a backup; a dump that fails changes nothing
     Import(DbImportArgs),
     /// Write a consistent dump of a database to a file
     Export(DbExportArgs),
+    /// Bring a PostgreSQL to the major version that the manifest now has; its former data stays until you confirm
+    Upgrade(DbUpgradeArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(crate) struct DbUpgradeArgs {
+    /// The database's service; without APP, of the app in ./atoll.toml
+    #[arg(value_name = "[APP/]SERVICE")]
+    pub of: String,
+    /// Path of the manifest
+    #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
+    pub file: PathBuf,
+    /// Remove the former version's data
+    #[arg(long, conflicts_with_all = ["undo", "no_backup"])]
+    pub confirm: bool,
+    /// Go back to the former version and its data, without the writes since the upgrade
+    #[arg(long)]
+    pub undo: bool,
+    /// Don't ask
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Make no backup first
+    #[arg(long)]
+    pub no_backup: bool,
 }
 
 #[derive(Debug, Clone, Args)]

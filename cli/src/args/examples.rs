@@ -451,8 +451,10 @@ It only changes the manifest; `atoll deploy` starts the database.";
 
 pub(super) const DB: &str = "\
 Examples:
+  atoll db status db
   atoll db import db latest.dump                 a dump of pg_dump or mysqldump, or a snapshot of Redis
   atoll db import db postgres://ann:secret@db.example.com/shop
+  atoll db upgrade db                            after you have raised `version` in atoll.toml
   atoll db export shop/db
   atoll db export db shop.sql";
 

@@ -577,8 +577,11 @@ pub(crate) enum BackupsCommand {
     },
     /// Write a backup into new volumes, and give them to the service
     Restore {
-        /// The backup's id, as `atoll backups` shows it
+        /// The backup's id, as `atoll backups` shows it; with --at, the service as [APP/]SERVICE
         id: String,
+        /// Restore the data of a time, such as "2027-01-31 12:00:05Z", 10m (ago) or `latest`
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
         /// The host or region that gets the data and the instance [default: where the volumes are now]
         #[arg(long, visible_alias = "region", value_name = "HOST|REGION")]
         to: Option<String>,

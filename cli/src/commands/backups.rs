@@ -2,6 +2,7 @@
 
 mod download;
 mod inconsistency;
+pub(super) mod point_in_time;
 mod restore;
 
 use super::volumes::progress::{recoverable, wait};
@@ -51,7 +52,11 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         Some(BackupsCommand::Download { id, file, salvage }) => {
             download::run(&id, file, salvage, global).await
         }
-        Some(BackupsCommand::Restore { id, to }) => restore::run(&id, to, global).await,
+        Some(BackupsCommand::Restore { id, at: None, to }) => restore::run(&id, None, to, global).await,
+        Some(BackupsCommand::Restore { id, at: Some(at), to }) => {
+            let (backup, until_ms) = point_in_time::choose(&id, &at, global).await?;
+            restore::run(&backup, Some(until_ms), to, global).await
+        }
         Some(BackupsCommand::Remove { volumes, force }) => {
             let api = api_to_change(global)?;
             let query = if force { "?force=true" } else { "" };
@@ -241,7 +246,7 @@ async fn verify(of: &str, global: &Global) -> Outcome {
     inconsistency::note_newest(&api, app, &sets).await;
     match global.output {
         Format::Json => out::json(&response),
-        Format::Table => out::note("done: every file of every backup matches its checksum"),
+        Format::Table => out::note("done: every file in the backups of those volumes matches its checksum"),
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `atoll connect`
 
-use super::db::RemoteDatabase;
 use super::exec;
+use super::remote_database::RemoteDatabase;
 use crate::args::{ConnectArgs, ExecArgs, Global};
 use crate::failure::Outcome;
 use std::process::ExitCode;

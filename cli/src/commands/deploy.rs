@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod compose;
+pub(super) mod database_versions;
 mod preview;
 mod removals;
 pub(super) mod source;
@@ -64,6 +65,9 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview);
     let check_query = query(parameters.clone().chain(["dry_run=true&strict=true".to_owned()]));
     compatibility::check(&api, &manifest).await?;
+    if !args.is_upgrade {
+        database_versions::check(&api, &manifest, service.as_ref()).await?;
+    }
     if is_preview {
         preview::note_missing_variables(&api, real_app.as_str(), manifest.app.as_str()).await;
     }
@@ -110,6 +114,18 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
     };
     deploy.await.inspect_err(|failure| preparation.note_failure(failure))
+}
+
+/// Builds one service and has control check it, so that its deploy is quick and unlikely to be refused.
+pub(super) async fn prepare(args: &DeployArgs, global: &Global) -> Outcome {
+    let (mut manifest, api) = (read_manifest(&args.file)?, api_to_change(global)?);
+    let service = one_service(&manifest, args.of.as_deref(), None)?;
+    narrow(&mut manifest, service.as_ref());
+    let app = upload::upload(&api, &manifest, BuildOptions::default()).await?;
+    watch::send(&api, &app, &plan_query(service.as_ref()))
+        .await
+        .map(drop)
+        .map_err(|failure| in_file(&manifest, failure))
 }
 
 /// Gives programs the `cause` that any other failed deploy has. Before a deploy is sent, only builds have this status.

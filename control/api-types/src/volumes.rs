@@ -158,6 +158,33 @@ pub struct BackupResponse {
     pub asked_ms: u64,
 }
 
+/// The times to which a service's volumes can be restored, with the archive of their log.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct RecoveryWindows {
+    /// Whether the service's log is archived.
+    pub is_enabled: bool,
+    /// Why that does not work now; empty if it does.
+    pub failure: String,
+    /// The time of the newest archived file that is not superseded. If no window reaches it, an earlier file is missing.
+    pub archived_ms: u64,
+    /// One for each backup with an archive, oldest first. They may overlap.
+    pub windows: Vec<RecoveryWindow>,
+}
+
+/// The times to which one backup can be brought forward, in ms since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecoveryWindow {
+    /// The backup's id.
+    pub backup: String,
+    pub volumes_id: String,
+    /// Whether the service has gone on with other volumes, which have a later history.
+    pub is_superseded: bool,
+    pub from_ms: u64,
+    pub to_ms: u64,
+    /// What a restore to its end writes into the volumes, before the log is replayed.
+    pub bytes: u64,
+}
+
 /// Backups that are being removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct BackupsRemoved {

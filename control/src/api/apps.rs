@@ -14,6 +14,7 @@ pub(super) mod jobs;
 pub(super) mod lists;
 mod ports;
 mod preview_data;
+pub(super) mod recovery_windows;
 pub(super) mod redeploys;
 pub(super) mod retained_data;
 pub(super) mod secrets;

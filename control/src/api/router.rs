@@ -10,8 +10,9 @@ pub(super) mod openapi;
 
 use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
-    self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys,
-    retained_data, secrets, sources, status, streams, undeployed, variables, volume_moves, volumes,
+    self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, recovery_windows,
+    redeploys, retained_data, secrets, sources, status, streams, undeployed, variables, volume_moves,
+    volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
@@ -65,7 +66,7 @@ table! {
         usage::list,
         purges::show,
         canaries::list, secrets::list, secrets::list_of_app,
-        jobs::list, jobs::show, volumes::list, backups::list, retained_data::list,
+        jobs::list, jobs::show, volumes::list, backups::list, recovery_windows::list, retained_data::list,
         cache::stats, cache::explain, explain::request,
         addresses::list, addresses::show, protection::show, quotas::show,
     }

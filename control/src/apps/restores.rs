@@ -44,7 +44,13 @@ pub(crate) fn start(
     let set = VolumeSet {
         mounts: original.map(|original| original.mounts).unwrap_or_default(),
         sizes: super::quotas::volumes::restored_sizes(change, &backups),
-        restoring: Some(RestoreInProgress { of: backups.set, source: None, backup, failure: String::new() }),
+        restoring: Some(RestoreInProgress {
+            of: backups.set,
+            source: None,
+            backup,
+            until_ms: None,
+            failure: String::new(),
+        }),
         manifest_region: location.manifest_region,
         ..VolumeSet::existing(id, place, backups.names, context.now_ms)
     };
@@ -53,6 +59,16 @@ pub(crate) fn start(
         records::publish(change, context, &set.cluster.org, &set.cluster.app)?;
     }
     Ok(set)
+}
+
+/// Has a restore that was just started go on to a later time, with the archive of the volumes' log.
+pub(crate) fn set_target(
+    change: &mut Change<'_>,
+    mut set: VolumeSet,
+    until_ms: Option<u64>,
+) -> Result<VolumeSet, StoreError> {
+    set.restoring.iter_mut().for_each(|restoring| restoring.until_ms = until_ms);
+    change.put(&set).map(|()| set)
 }
 
 pub(crate) fn next_step(set: &VolumeSet, restore: &RestoreInProgress, now_ms: u64) -> Option<RestoreStep> {
@@ -92,7 +108,8 @@ pub(crate) fn finish(
     };
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
     let stored = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, id));
-    let success = format!("backup {backup:.8} is restored into the volumes {id} on {host}");
+    let log = restore.until_ms.map_or("", |_| ", with the archive of its log,");
+    let success = format!("backup {backup:.8}{log} is restored into the volumes {id} on {host}");
     let (level, message) = match (&result, stored.and_then(|set| warning(change, &set))) {
         (Ok(()), None) => (EventLevel::Info, success),
         (Ok(()), Some(warning)) => (EventLevel::Warning, format!("{success}, but {warning}")),
@@ -164,6 +181,7 @@ mod tests {
                 of: set.id.clone(),
                 source: is_preview.then(|| cluster.clone()),
                 backup: String::new(),
+                until_ms: None,
                 failure: failure.to_owned(),
             };
             assert_eq!(next_step(&set, &restore, now_ms), expected, "{restore:?} at {now_ms}");

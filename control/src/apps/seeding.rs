@@ -159,6 +159,7 @@ pub(crate) fn volumes_for(
         of: backups.set.clone(),
         source: Some(backups.cluster.clone()),
         backup: backup.id.clone(),
+        until_ms: None,
         failure: String::new(),
     });
     let set = VolumeSet::existing(object_id(now_ms), (&cluster, region, host), backups.names.clone(), now_ms);

@@ -253,6 +253,7 @@ impl Wiring {
             context: api.context.clone(),
             metrics,
         };
+        tasks.spawn_vital("archives of logs", backups.clone().archive_logs(drain.clone()));
         tasks.spawn_vital("control backups", backups.run(drain.clone()));
     }
 

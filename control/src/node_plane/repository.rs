@@ -62,13 +62,14 @@ pub(super) async fn serve(
     Ok(ReceiverStream::new(replies))
 }
 
-/// Only packs are refused: the removal of backups writes the other kinds of files too.
+/// Only packs and logs are refused: the removal of backups writes the other kinds of files too.
 async fn check_room(
     repositories: &Repositories,
     repository: &str,
     action: &FileAction,
 ) -> Result<(), Status> {
-    let is_pack = action.kind() == file_action::Kind::Write && named(action)?.0 == RepositoryFileKind::Data;
+    let is_pack = action.kind() == file_action::Kind::Write
+        && matches!(named(action)?.0, RepositoryFileKind::Data | RepositoryFileKind::Log);
     let Some(folder) =
         repositories.place.folder().filter(|_| is_pack).map(|folder| Replica(folder.to_owned()))
     else {

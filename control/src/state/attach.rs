@@ -12,9 +12,9 @@ pub(crate) use streams::Link;
 use atoll_model::{NodeName, ObjectId, OrgName};
 use atoll_process::fair_share::{FairPermit, FairSemaphore};
 use atoll_wire::node::{
-    AskCache, BackUpVolumes, CanServe, Cancel, CertificatesAnswer, CheckCertificates, ControlMessage,
-    KeptBackup, More, NodeMessage, PurgeApplied, ReadLogs, ReadStats, RemoveVolumes, RestoreVolumes, Stats,
-    control_message::Ask, node_message::Answer,
+    ArchiveAnswer, ArchiveLog, AskCache, BackUpVolumes, CanServe, Cancel, CertificatesAnswer,
+    CheckCertificates, ControlMessage, KeptBackup, More, NodeMessage, PurgeApplied, ReadLogs, ReadStats,
+    RemoveVolumes, RestoreVolumes, Stats, control_message::Ask, node_message::Answer,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -260,6 +260,22 @@ impl AttachedNodes {
         let message = tokio::time::timeout(within, answers.next()).await.map_err(|_| AskError::Timeout)?;
         match message.and_then(|message| message.answer) {
             Some(Answer::Backup(answer)) => Ok(answer.kept),
+            Some(Answer::Error(error)) => Err(AskError::said(host, error)),
+            _ => Err(AskError::Gone),
+        }
+    }
+
+    /// Has a host move the files of a log to the backup storage.
+    pub(crate) async fn archive_log(
+        &self,
+        host: &NodeName,
+        question: ArchiveLog,
+        within: Duration,
+    ) -> Result<ArchiveAnswer, AskError> {
+        let mut answers = self.ask(host, Ask::ArchiveLog(question))?;
+        let message = tokio::time::timeout(within, answers.next()).await.map_err(|_| AskError::Timeout)?;
+        match message.and_then(|message| message.answer) {
+            Some(Answer::Archive(answer)) => Ok(answer),
             Some(Answer::Error(error)) => Err(AskError::said(host, error)),
             _ => Err(AskError::Gone),
         }

@@ -2,6 +2,7 @@
 //!
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
+mod archives;
 mod catalog;
 mod concurrency;
 pub(crate) mod control;
@@ -12,6 +13,7 @@ mod restore;
 mod suspension;
 mod verification;
 
+pub(crate) use archives::has_archive;
 pub(crate) use catalog::BackupCatalog;
 pub(crate) use latest::{latest_backup, latest_stored};
 pub(crate) use repositories::{
@@ -298,7 +300,11 @@ impl BackupLoop {
         let permit = self.repositories.permit(&set.host, &name);
         let user = users(self.store.list(&format!("{}/", set.cluster)), &set.id).into_iter().next();
         let earlier = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+        let has_archive =
+            spec.archive.is_some() || earlier.as_ref().is_some_and(|backups| backups.archive_bytes.is_some());
         let question = BackUpVolumes {
+            has_archive,
+            archive: spec.archive.unwrap_or_default(),
             set: set.id.to_string(),
             ticket: permit.ticket,
             password: permit.password.clone(),
@@ -341,6 +347,7 @@ impl BackupLoop {
             }
         }
         let succeeded = made.is_ok();
+        let archive = if has_archive { self.repositories.archive(&name).await.ok() } else { None };
         let stored = self.store.change(move |change| {
             // They may have moved meanwhile.
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
@@ -363,6 +370,8 @@ impl BackupLoop {
             let Backups {
                 kept,
                 storage_failure,
+                archive_bytes,
+                archive_failure,
                 asked_ms,
                 removing,
                 is_removal_deferred,
@@ -373,13 +382,16 @@ impl BackupLoop {
             if made.iter().flatten().last().is_some_and(|newest| newest.follows_repair) {
                 verification.ask(unix_ms());
             }
-            let entry = Backups { asked_ms, removing, is_removal_deferred, verification, ..entry };
+            let archive_bytes =
+                archive.map_or(archive_bytes, |index| Some(index.bytes).filter(|bytes| *bytes > 0));
+            let entry =
+                Backups { archive_bytes, asked_ms, removing, is_removal_deferred, verification, ..entry };
             change.put(&match made {
                 Ok(_) if removing => {
                     Backups { failure: "somebody has removed the backups meanwhile".to_owned(), ..entry }
                 }
                 Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
-                Err(why) => Backups { kept, storage_failure, failure: why, ..entry },
+                Err(why) => Backups { kept, storage_failure, archive_failure, failure: why, ..entry },
             })
         });
         stored.await.map(|_| succeeded)

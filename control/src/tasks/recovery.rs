@@ -6,6 +6,7 @@ use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::{LostVolumes, Node, Recovery, VolumeConflict, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
+use crate::tasks::backups::has_archive;
 use atoll_gossip::Gossip;
 use atoll_identity::TrustDomain;
 use atoll_model::{NodeName, ObjectId, OrgName};
@@ -154,7 +155,9 @@ pub(super) fn advance(
             VolumeProgress::Ready(backups, backup, location)
                 if busy_hosts.len() < RESTORES_MAX && !busy_hosts.contains(&location.host) =>
             {
+                let until_ms = has_archive(change, &backups).then_some(atoll_backup::LATEST);
                 let set = restores::start(change, context, *backups, backup, location)?;
+                let set = restores::set_target(change, set, until_ms)?;
                 busy_hosts.insert(set.host);
                 change.put(&LostVolumes { attempt: Some(set.id), ..lost })?;
             }

@@ -12,6 +12,7 @@ mod credentials;
 mod disk;
 mod folder;
 mod http;
+mod log_archive;
 mod remote;
 mod replica;
 mod repository;
@@ -23,6 +24,7 @@ pub use annotations::{Annotations, DumpState};
 pub use background::in_background;
 pub use folder::{Folder, NewFile};
 pub use http::{HttpError, StorageClient};
+pub use log_archive::{ArchiveEntry, ArchiveFolder, ArchiveIndex, LATEST};
 pub use remote::RemoteRepository;
 pub use replica::{Replica, mirror};
 pub use repository::{

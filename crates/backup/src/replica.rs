@@ -3,7 +3,7 @@
 //! Beside restic's files, a repository has `version`, with its number and then the paths of its files. `NAME.removed`
 //! has the number of its removal, and `NAME.replaced` the unrelated repositories that had the same name.
 
-use crate::RepositoryFileKind::{Config, Data, Index, Keys, Snapshots};
+use crate::RepositoryFileKind::{Config, Data, Index, Keys, Log, Snapshots};
 use crate::{FileName, Folder, Storage};
 use atoll_bundle::Digest;
 use atoll_process::files::{private_dir, write_atomic};
@@ -16,6 +16,7 @@ use std::{fs, io};
 const VERSION_FILE: &str = "version";
 const REMOVED: &str = "removed";
 const REPLACED: &str = "replaced";
+const UNKNOWN_KIND: &str = "a repository has no such folder";
 const ID_FILE: &str = ".folder-id";
 /// The parts of a repository's name.
 const NAME_PARTS: usize = 4;
@@ -153,9 +154,13 @@ impl Replica {
 pub fn mirror(from: &dyn Storage, to: &dyn Storage, room: u64) -> Result<(), String> {
     let (mut additions, mut removals, mut bytes) = (Vec::new(), Vec::new(), 0_u64);
     // Each kind refers only to later ones, so a backup that runs meanwhile adds nothing that is incomplete.
-    for kind in [Snapshots, Index, Data, Keys, Config] {
-        let (source, target) = (BTreeSet::from_iter(from.list(kind)?), BTreeSet::from_iter(to.list(kind)?));
-        if source.is_empty() {
+    for kind in [Log, Snapshots, Index, Data, Keys, Config] {
+        let (source, target) = match (from.list(kind), to.list(kind)) {
+            // COMPAT(3a0bc0ae): such a leader refuses that kind.
+            (Err(cause), _) | (_, Err(cause)) if kind == Log && cause.contains(UNKNOWN_KIND) => continue,
+            (source, target) => (BTreeSet::from_iter(source?), BTreeSet::from_iter(target?)),
+        };
+        if source.is_empty() && kind != Log {
             return Err(format!("the original has no {}", kind.as_str()));
         }
         for (id, size) in source.difference(&target) {
@@ -176,7 +181,7 @@ pub fn mirror(from: &dyn Storage, to: &dyn Storage, room: u64) -> Result<(), Str
     }
     for file in additions.iter().rev() {
         let content = from.read(file, None)?;
-        if file.kind() != Config && Digest::of(&content).to_string() != file.id() {
+        if !matches!(file.kind(), Config | Log) && Digest::of(&content).to_string() != file.id() {
             return Err(format!("{} is damaged", file.path()));
         }
         to.write(file, content)?;

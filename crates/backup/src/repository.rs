@@ -103,7 +103,7 @@ impl BackupError {
         [Errno::NOSPC, Errno::DQUOT].iter().any(|errno| text.contains(&errno.to_string()))
     }
 
-    fn of_write(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
+    pub(crate) fn of_write(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
         move |cause| match cause.kind() {
             std::io::ErrorKind::StorageFull => Self::DiskFull,
             _ => Self::Failed(format!("cannot write {}: {cause}", path.display())),

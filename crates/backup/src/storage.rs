@@ -15,10 +15,12 @@ pub enum RepositoryFileKind {
     Snapshots,
     Index,
     Data,
+    /// The [archive of a log](crate::ArchiveEntry), which restic ignores. These files are not named by their hash.
+    Log,
 }
 
 impl RepositoryFileKind {
-    const ALL: [Self; 5] = [Self::Config, Self::Keys, Self::Snapshots, Self::Index, Self::Data];
+    const ALL: [Self; 6] = [Self::Config, Self::Keys, Self::Snapshots, Self::Index, Self::Data, Self::Log];
 
     /// The folder's name; the file's for [`RepositoryFileKind::Config`].
     #[must_use]
@@ -29,6 +31,7 @@ impl RepositoryFileKind {
             Self::Snapshots => "snapshots",
             Self::Index => "index",
             Self::Data => "data",
+            Self::Log => "log",
         }
     }
 

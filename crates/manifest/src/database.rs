@@ -2,7 +2,7 @@
 
 mod template;
 
-pub use template::{DatabaseEngine, DatabasePrograms, DatabaseTemplate};
+pub use template::{DatabaseEngine, DatabasePrograms, DatabaseTemplate, VERSION_LABEL};
 
 use super::error::Problems;
 use super::keys::service::DATABASE;
@@ -85,7 +85,7 @@ fn check_service(service: &Section<'_, '_>, problems: &mut Problems<'_>) {
         }
     }
     let backup = service.get("backup").and_then(|backup| backup.get_ref().as_table());
-    for (key, _) in ["before", "exclude"].iter().filter_map(|key| backup?.get_key_value(*key)) {
+    for (key, _) in ["before", "exclude", "archive"].iter().filter_map(|key| backup?.get_key_value(*key)) {
         let what = "a database makes its own copy for backups: take it out";
         problems.add(key.span(), &service.path_of(&format!("backup.{}", key.get_ref())), what);
     }
@@ -267,7 +267,8 @@ mod tests {
                 );
                 let template =
                     DatabaseTemplate { engine, name: "db", programs, size: None, arguments: Vec::new() };
-                let [short, long] = [short, template.text(Some("was"))].map(|text| parse(&text).unwrap());
+                let long = template.text(None).replacen("\nprotocol ", "\nregion = 'was'\nprotocol ", 1);
+                let [short, long] = [short, long].map(|text| parse(&text).unwrap());
                 assert_eq!(
                     (&short.services, &short.builds),
                     (&long.services, &long.builds),
@@ -301,7 +302,12 @@ mod tests {
         let (db, build) =
             (manifest.services.values().next().unwrap(), manifest.builds.values().next().unwrap());
         assert_eq!(db.run[3..], ["postgres", "--pg_stat_statements.max=100", r#"--search_path="$$user", a"#]);
-        assert!(db.env.contains_key("TZ") && db.env.contains_key("PGUSER") && !db.backup.before.is_empty());
+        assert!(
+            db.backup.archive.is_some()
+                && db.env.contains_key("TZ")
+                && db.env.contains_key("PGUSER")
+                && !db.backup.before.is_empty()
+        );
         assert_eq!((db.stop_timeout_ms, db.volumes[0].size_bytes), (Some(300_000), Some(2 << 30)));
         assert!(["pgvector", "postgresql=17"].iter().all(|package| format!("{build:?}").contains(package)));
     }

@@ -36,7 +36,7 @@ mod tls;
 mod traffic;
 
 pub use build::Build;
-pub use database::{DatabaseEngine, DatabasePrograms, DatabaseTemplate};
+pub use database::{DatabaseEngine, DatabasePrograms, DatabaseTemplate, VERSION_LABEL};
 pub use error::{ManifestError, PROBLEMS_MAX, Position};
 pub use expand::{VariableError, variables_of};
 pub use route::RouteFile;

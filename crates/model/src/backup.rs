@@ -27,6 +27,9 @@ pub struct BackupSpec {
     /// Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<String>,
+    /// A folder, as `VOLUME/PATH`, whose files are moved to the backup storage continuously, such as a database's log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<String>,
 }
 
 impl BackupSpec {
@@ -62,6 +65,14 @@ impl BackupSpec {
         let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(['*', '?', '\0']);
         (path.len() > 255 || !parts.all(is_plain))
             .then_some("a path has at most 255 bytes, and no wildcards, `.`, `..` or `/` at its end")
+    }
+
+    /// What is wrong with [`Self::archive`].
+    #[must_use]
+    pub fn archive_fault(path: &str, volumes: &[Volume]) -> Option<&'static str> {
+        let is_volume = !path.contains('/');
+        Self::exclude_fault(path, volumes)
+            .or_else(|| is_volume.then_some("name a folder within the volume, such as \"data/archive\""))
     }
 
     /// When the next backup is due after one that was begun at `after_ms`, ms since 1970; `None`: never.

@@ -25,6 +25,8 @@ impl Feature {
     pub const EGRESS_INSPECTION: Self = Self("egress-inspection");
     /// A backup's `exclude`.
     pub const BACKUP_EXCLUDE: Self = Self("backup-exclude");
+    /// A backup's `archive`.
+    pub const BACKUP_ARCHIVE: Self = Self("backup-archive");
     /// A volume's `size`.
     pub const VOLUME_SIZES: Self = Self("volume-sizes");
     /// A host reads backups back when control asks.

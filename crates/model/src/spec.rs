@@ -663,7 +663,8 @@ impl ServiceSpec {
         let length = self.scaling.queue.iter().flat_map(|queue| &queue.length);
         let paths = self.volumes.iter().flat_map(|volume| volume.path.iter().chain(&volume.source));
         let commands = self.run.iter().chain(&self.release_command).chain(&self.backup.before);
-        let commands = commands.chain(&self.scrub_command).chain(&self.backup.exclude);
+        let commands =
+            commands.chain(&self.scrub_command).chain(&self.backup.exclude).chain(&self.backup.archive);
         let words = commands.chain(length).chain(paths).chain(self.container.texts());
         let run: usize = words.map(|text| text.len() + 8).sum();
         let (env, labels): (usize, usize) = (pairs(&self.env), pairs(&self.labels));

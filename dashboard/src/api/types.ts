@@ -352,6 +352,8 @@ export type BackupAsked = {
 
 /** When backups are made, and how many are kept. Without any setting: daily, if the platform has a place for them. */
 export type BackupSpec = {
+  /** A folder, as `VOLUME/PATH`, whose files are moved to the backup storage continuously, such as a database's log. */
+  archive?: string | null;
   /** A command that runs beside the instance before each backup, such as one that writes a database's dump into the volume. */
   before?: string[];
   /** Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies. */
@@ -2429,6 +2431,31 @@ export type RecoveryView = {
   volumes: LostVolumesView[];
   /** The volumes that came back from an inconsistent or incomplete backup, and the backups of unknown services. */
   warnings?: string[];
+};
+
+/** The times to which one backup can be brought forward, in ms since 1970. */
+export type RecoveryWindow = {
+  /** The backup's id. */
+  backup: string;
+  /** What a restore to its end writes into the volumes, before the log is replayed. */
+  bytes: number;
+  from_ms: number;
+  /** Whether the service has gone on with other volumes, which have a later history. */
+  is_superseded: boolean;
+  to_ms: number;
+  volumes_id: string;
+};
+
+/** The times to which a service's volumes can be restored, with the archive of their log. */
+export type RecoveryWindows = {
+  /** The time of the newest archived file that is not superseded. If no window reaches it, an earlier file is missing. */
+  archived_ms: number;
+  /** Why that does not work now; empty if it does. */
+  failure: string;
+  /** Whether the service's log is archived. */
+  is_enabled: boolean;
+  /** One for each backup with an archive, oldest first. They may overlap. */
+  windows: RecoveryWindow[];
 };
 
 /** A redirect. */

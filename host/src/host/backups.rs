@@ -6,9 +6,11 @@ use crate::sandbox::vm::GUEST_BUSYBOX;
 use crate::streams::ExecTarget;
 use crate::supervisor::State;
 use crate::volumes;
-use atoll_backup::{Annotations, DumpState};
-use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
+use atoll_backup::{Annotations, ArchiveFolder, DumpState};
+use atoll_process::clock::unix_ms;
+use atoll_wire::node::{ArchiveAnswer, ArchiveLog, BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -19,7 +21,7 @@ const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl HostView {
     /// Backs up an instance's volumes. Returns the backups that are kept. The error is for the app's developer.
-    pub async fn back_up_volumes(&self, question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
+    pub async fn back_up_volumes(&self, mut question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
         let set = volumes::id(&question.set)?;
         let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
         let _not_moved = self.volume_streams.exclude_moves(&set).await;
@@ -29,6 +31,11 @@ impl HostView {
             move || volumes.check_generation(&set, &latest)
         })
         .await?;
+        let earlier = open_archive(&folder, &question.archive).await?;
+        let start = (
+            unix_ms(),
+            blocking(move || Ok::<_, String>(earlier.and_then(|archive| archive.position()))).await?,
+        );
         // Outside of the backup's turn: a dump that waits for a lock must not hold up the backups of others.
         let instance = self.dumping_instance(&question).await?;
         let is_skipped = instance.is_none() && !question.before.is_empty();
@@ -48,6 +55,10 @@ impl HostView {
             None => DumpState::Unknown,
         };
         self.flush_guest(&question.instance).await?;
+        let archive = open_archive(&folder, &question.archive).await?;
+        let archive =
+            blocking(move || archive.map(|archive| continue_archive(archive, start)).transpose()).await?;
+        question.exclude.extend(Some(question.archive.clone()).filter(|path| !path.is_empty()));
         let exclude = question.exclude.clone();
         let check = blocking(move || {
             volumes.check_for_backup(&set, has_backups, &exclude).map(|empty_volumes| Annotations {
@@ -56,7 +67,20 @@ impl HostView {
                 empty_volumes,
             })
         });
-        self.backups.clone().back_up(folder, question, check).await
+        self.backups.clone().back_up(folder, question, archive, check).await
+    }
+
+    /// Moves the files of `backup.archive` to the storage.
+    pub async fn archive_log(&self, question: ArchiveLog) -> Result<ArchiveAnswer, String> {
+        let (set, volumes) = (volumes::id(&question.set)?, Arc::clone(&self.volumes));
+        let (folder, latest) = (volumes.folder_of(&set), question.latest.clone().unwrap_or_default());
+        blocking(move || volumes.check_generation(&set, &latest)).await?;
+        let archive = open_archive(&folder, &question.archive).await?;
+        let archive =
+            blocking(move || Ok::<_, String>(archive.filter(|archive| archive.position().is_some()))).await?;
+        let Some(archive) = archive else { return Ok(ArchiveAnswer { added_bytes: 0, needs_backup: true }) };
+        let added_bytes = self.backups.clone().archive_log(archive, question).await?;
+        Ok(ArchiveAnswer { added_bytes, needs_backup: false })
     }
 
     /// The instance beside which `before` runs, if there is both.
@@ -122,6 +146,26 @@ impl HostView {
     pub async fn list_volumes(&self) -> Result<Vec<HostVolumes>, String> {
         let volumes = Arc::clone(&self.volumes);
         blocking(move || volumes.list()).await
+    }
+}
+
+async fn open_archive(volumes: &Path, path: &str) -> Result<Option<ArchiveFolder>, String> {
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let (volumes, path) = (volumes.to_owned(), path.to_owned());
+    blocking(move || ArchiveFolder::open(&volumes, &path).map_err(|cause| format!("`{path}`: {cause}"))).await
+}
+
+/// Returns the time from which a backup needs the archive, given its start and the archive's position then. A folder that
+/// is new since begins there too, so that no earlier backup continues with it. Blocks.
+fn continue_archive(
+    archive: ArchiveFolder,
+    (start_ms, earlier_ms): (u64, Option<u64>),
+) -> std::io::Result<(ArchiveFolder, u64)> {
+    match earlier_ms.filter(|_| archive.position().is_some()) {
+        Some(from_ms) => Ok((archive, from_ms)),
+        None => archive.set_position(start_ms).map(|()| (archive, start_ms)),
     }
 }
 

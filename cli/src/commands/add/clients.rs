@@ -1,7 +1,7 @@
 //! Chooses the services that use a new database, and the variables that tell them about it.
 
 use super::template::DatabaseService;
-use crate::commands::db::database_of;
+use crate::commands::remote_database::database_of;
 use crate::commands::scaffold::LocalRepository;
 use crate::failure::{Failure, Outcome};
 use atoll_detect::{ConnectionPart, ConnectionSettings};

@@ -204,7 +204,7 @@ run = ["./bare"]
     }
 
     #[test]
-    fn every_variant_is_the_same_service_in_a_few_keys() {
+    fn every_variant_has_the_same_programs_and_volume_in_a_few_keys() {
         for database in [Database::Postgres, Database::Redis, Database::Mysql] {
             let official = database.image();
             for (runtime, image) in
@@ -217,8 +217,12 @@ run = ["./bare"]
                     let manifest = atoll_manifest::parse(&text, "atoll.toml", Path::new("/app"));
                     manifest.unwrap_or_else(|errors| panic!("{errors:?}\n{text}"))
                 });
-                assert_eq!((&short.services, &short.builds), (&long.services, &long.builds));
-                let db = &short.services[&"db".parse::<ServiceName>().unwrap()];
+                let [db, inline] =
+                    [&short, &long].map(|manifest| &manifest.services[&"db".parse::<ServiceName>().unwrap()]);
+                assert_eq!(
+                    (&db.image, &db.volumes, &short.builds),
+                    (&inline.image, &inline.volumes, &long.builds)
+                );
                 assert_eq!(db.regions.keys().map(RegionName::as_str).collect::<Vec<_>>(), ["was"]);
                 assert_eq!(db.image.is_some(), image.is_some());
             }

@@ -5,8 +5,8 @@ use crate::api::{Api, encode};
 use crate::args::Global;
 use crate::commands::api_to_change;
 use crate::commands::volumes::note_switch;
-use crate::commands::volumes::progress::{healthy, recoverable, wait};
-use crate::failure::{Exit, Outcome};
+use crate::commands::volumes::progress::{CRASHES, healthy, recoverable, wait};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
 use atoll_api_types::states::VolumeState;
@@ -15,9 +15,13 @@ use http::Method;
 use serde_json::json;
 use std::sync::OnceLock;
 
-pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcome {
+pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
-    let path = format!("/v1/backups/{}/restore{}", encode(id), crate::api::query(&[("to", to.clone())]));
+    let path = format!(
+        "/v1/backups/{}/restore{}",
+        encode(id),
+        crate::api::query(&[("to", to.clone()), ("until_ms", until_ms.map(|ms| ms.to_string()))])
+    );
     let mut response = api.change(Method::POST, &path, None).await?;
     let VolumesView { id: set, app, host, service, region, detail, .. } = decode(&response)?;
     out::note(&format!(
@@ -63,13 +67,14 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
     let runs = runs && detail.is_empty();
     if runs {
         note_unused_source(&api, id, &all).await;
-        healthy(&api, &app, &set, false).await.map_err(|failure| {
-            failure.fix(format!(
-                "`atoll logs {}` says why. The previous volumes are `replaced` in `atoll volumes`, and \
-                 `atoll volumes use ID` returns to them",
-                out::harmless(&app)
-            ))
-        })?;
+        if let Err(failure) = healthy(&api, &app, &set, false).await {
+            let mut in_use = all.iter().filter(|other| other.instance.is_some() && is_sibling(other));
+            // A replay that fails has opened no port, so going back loses nothing.
+            let previous = in_use.next().filter(|_| {
+                until_ms.is_some() && failure.what.starts_with(CRASHES) && in_use.next().is_none()
+            });
+            return Err(go_back(&api, &app, (&set, previous), failure).await);
+        }
     }
     recoverable(&api, &app, &set).await?;
     note_switch(&api, &decode(&response)?).await;
@@ -93,6 +98,28 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
         Format::Table => out::note("done: the service's next instance gets them"),
     }
     Ok(())
+}
+
+/// Returns to the previous volumes, if they are given, and completes the failure of the restore.
+async fn go_back(
+    api: &Api,
+    app: &str,
+    (restored, previous): (&str, Option<&VolumesView>),
+    failure: Failure,
+) -> Failure {
+    let logs = format!("`atoll logs {}` says why", out::harmless(app));
+    if let Some(VolumesView { id, .. }) = previous {
+        out::note(&format!("the service does not start; returning to the volumes {}", out::harmless(id)));
+        let switch = api.change(Method::POST, &format!("/v1/volumes/{}/use", encode(id)), None).await;
+        if switch.is_ok() && healthy(api, app, id, false).await.is_ok() {
+            return failure.fix(format!(
+                "{logs}. The service runs with its previous data again. If the restored data needs an earlier version of the \
+                 program, run `atoll volumes use {}`, and deploy that version when it has failed to start",
+                out::harmless(restored)
+            ));
+        }
+    }
+    failure.fix(format!("{logs}. The previous volumes are `replaced` in `atoll volumes`, and `atoll volumes use ID` returns to them"))
 }
 
 /// Warns if an instance gets the backup of volumes that none had. `volumes` are from before the restore.

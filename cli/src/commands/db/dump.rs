@@ -1,11 +1,15 @@
 //! Recognizes a dump by its first bytes.
 
-use super::sql::{self, Dialect};
+mod sql;
+
 use crate::args::Database;
 use flate2::read::MultiGzDecoder;
+use sql::Dialect;
 use std::io::{self, BufReader, Cursor, Read, Write};
 
 const HEAD_BYTES: u64 = 512;
+/// How much of an archive is searched for the settings of its database, which are among its first entries.
+const CONTENTS_BYTES: u64 = 256 << 10;
 /// The first bytes of files that are no dump as they are, each with the advice.
 const REFUSED: &[(&[u8], &str)] = &[
     (
@@ -33,6 +37,7 @@ pub(super) enum DumpError {
 /// A dump whose format fits the database.
 pub(super) struct Dump {
     reader: Box<dyn Read + Send>,
+    database: Database,
     /// Set for plain text.
     dialect: Option<Dialect>,
 }
@@ -47,7 +52,7 @@ impl Dump {
             head.drain(..3);
         }
         let dialect = recognize(&head, database).map_err(DumpError::Refused)?;
-        Ok(Self { reader: Box::new(Cursor::new(head).chain(rest)), dialect })
+        Ok(Self { reader: Box::new(Cursor::new(head).chain(rest)), database, dialect })
     }
 
     pub(super) const fn is_text(&self) -> bool {
@@ -58,6 +63,13 @@ impl Dump {
     pub(super) fn copy(mut self, output: &mut dyn Write) -> Result<u64, DumpError> {
         if let Some(dialect) = self.dialect {
             return sql::copy(dialect, &mut BufReader::new(self.reader), output);
+        }
+        if self.database == Database::Postgres {
+            let mut head = Vec::new();
+            self.reader.by_ref().take(CONTENTS_BYTES).read_to_end(&mut head)?;
+            output
+                .write_all(&[sql::settings_of_archive(&head), vec![b'\n'], head].concat())
+                .map_err(DumpError::Send)?;
         }
         let mut buffer = vec![0; 64 << 10];
         loop {
@@ -119,7 +131,7 @@ mod tests {
         let packed = encoder.finish().unwrap();
         assert_eq!(load(&packed, Database::Mysql).unwrap(), b"SELECT 1;\r\n");
         assert!(load(&packed[..packed.len() - 4], Database::Mysql).is_err());
-        assert_eq!(load(b"PGDMP\0\\x", Database::Postgres).unwrap(), b"PGDMP\0\\x");
+        assert_eq!(load(b"PGDMP\0\\x", Database::Postgres).unwrap(), b"\nPGDMP\0\\x");
     }
 
     #[test]

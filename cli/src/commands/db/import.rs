@@ -1,10 +1,10 @@
 //! `atoll db import`
 
 use super::dump::{Dump, DumpError};
-use super::remote::RemoteDatabase;
-use super::scripts::SPACE_GUARD;
 use crate::args::{Database, DbImportArgs, Global};
 use crate::commands::download::ChunkWriter;
+use crate::commands::remote_database::RemoteDatabase;
+use crate::commands::remote_database::scripts::SPACE_GUARD;
 use crate::commands::{api_to_change, backups, support};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format, terminal};
@@ -102,7 +102,14 @@ async fn fetch(remote: &RemoteDatabase, text: &str) -> Outcome<(String, File)> {
             schemes[0]
         ))
     };
-    let url = Url::parse(text).ok().filter(|url| schemes.contains(&url.scheme())).ok_or_else(invalid)?;
+    // After an unescaped character of the password, the rest of that would count as the host, which messages name.
+    let is_clear = |url: &Url| {
+        text.matches('@').count() == usize::from(!url.username().is_empty() || url.password().is_some())
+    };
+    let url = Url::parse(text)
+        .ok()
+        .filter(|url| schemes.contains(&url.scheme()) && is_clear(url))
+        .ok_or_else(invalid)?;
     let host = url.host_str().ok_or_else(invalid)?.trim_matches(['[', ']']);
     let port = url.port().map(|port| port.to_string()).unwrap_or_default();
     let [user, password, path] = [url.username(), url.password().unwrap_or_default(), url.path()]

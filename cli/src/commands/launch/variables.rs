@@ -1,8 +1,8 @@
 //! Gets the values of the variables that a new app needs.
 
 use crate::args::LaunchArgs;
-use crate::commands::db::database_of;
 use crate::commands::env::{self, Variables};
+use crate::commands::remote_database::database_of;
 use crate::commands::secrets::read_text;
 use crate::failure::{self, Outcome};
 use crate::out;

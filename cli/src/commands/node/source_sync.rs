@@ -4,8 +4,8 @@
 use super::git_hook;
 use crate::args::{AddArgs, Database, DatabaseRuntime, DeployArgs, Global, InitArgs};
 use crate::commands::add::edit::ManifestText;
-use crate::commands::db::database_of;
 use crate::commands::init::{Draft, FILE};
+use crate::commands::remote_database::database_of;
 use crate::commands::{add, api, deploy, launch, scaffold};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
 const CONTROL_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The beginning of the failure of [`healthy`] for a program that does not start.
+pub(in crate::commands) const CRASHES: &str = "the program keeps ending with the restored data";
 /// How often it says that it still waits.
 pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
 
@@ -36,9 +38,7 @@ pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_wai
         }
         let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref())?;
         match &instance.crashing {
-            Some(crash) => {
-                Some(Err(format!("the program keeps ending with the restored data ({})", crash.ended)))
-            }
+            Some(crash) => Some(Err(format!("{CRASHES} ({})", crash.ended))),
             // COMPAT(3a0bc0ae): its control does not report `available`.
             None => instance.available.unwrap_or(instance.state == InstanceState::Healthy).then_some(Ok(())),
         }

@@ -1,6 +1,5 @@
 //! Backups of volumes.
 
-use super::volume_moves::Destination;
 use super::volumes::{OfApp, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
@@ -143,7 +142,7 @@ pub(in crate::api) async fn verify(
     .await
 }
 
-fn cluster_of(caller: &Caller, app: &str, service: &str) -> Result<ClusterName, Problem> {
+pub(super) fn cluster_of(caller: &Caller, app: &str, service: &str) -> Result<ClusterName, Problem> {
     let cluster = format!("{}/{app}/{service}", caller.org).parse::<ClusterName>();
     cluster.map_err(|error| Problem::not_found(error.to_string()))
 }
@@ -187,10 +186,17 @@ fn selected_volumes(
     Ok(sets)
 }
 
+#[derive(Debug, serde::Deserialize)]
+pub(in crate::api) struct RestoreOptions {
+    to: Option<String>,
+    until_ms: Option<u64>,
+}
+
 /// Restores a backup into new volumes
 #[utoipa::path(post, path = "/v1/backups/{id}/restore",
     params(("id" = String, Path, description = "the backup's id, or the beginning of it"),
         ("to" = Option<String>, Query, description = "a host or a region; without it, where the volumes are now"),
+        ("until_ms" = Option<u64>, Query, description = "a time in the backup's recovery window; 0 for the window's end"),
         ("Idempotency-Key" = Option<String>, Header,)),
     responses((status = 202, body = VolumesView, description = "new volumes, which take the place of the present ones once \
         the data is there"),
@@ -198,7 +204,7 @@ fn selected_volumes(
 pub(in crate::api) async fn restore(
     State(api): State<Api>,
     Path(id): Path<String>,
-    Query(Destination { to }): Query<Destination>,
+    Query(RestoreOptions { to, until_ms }): Query<RestoreOptions>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api)?;
@@ -223,6 +229,11 @@ pub(in crate::api) async fn restore(
         let location = destination::choose(change, &world, &backups, to.as_deref())
             .map_err(|error| Problem::conflict("no-host", "No host", error.to_string()))?;
         let set = restores::start(change, &context, backups, backup, location)?;
+        let set = restores::set_target(
+            change,
+            set,
+            until_ms.map(|ms| if ms == 0 { atoll_backup::LATEST } else { ms }),
+        )?;
         crate::apps::quotas::volumes::check_restore(change, &set.cluster)?;
         let detail =
             crate::apps::volume_warnings::of_attachment(&VolumeOrder::read(change, &set.cluster), &set)

@@ -13,6 +13,7 @@ async fn a_cancelled_restore_leaves_an_event() {
         ("default/shop/db".parse().unwrap(), "fra".parse().unwrap(), "fra1-a".parse().unwrap());
     let set = VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region, &host), Vec::new(), 0);
     let restore = RestoreInProgress {
+        until_ms: None,
         of: set.id.clone(),
         source: None,
         backup: "4f1c".to_owned(),

@@ -9,10 +9,19 @@ use atoll_model::OrgName;
 pub(crate) fn used(store: &Change<'_>, org: &OrgName) -> u64 {
     let all = store.list::<Backups>(&format!("{org}/"));
     let repositories = all.iter().filter(|backups| !backups.removing && !backups.is_removal_deferred);
+    let archives = repositories.clone().filter_map(|backups| backups.archive_bytes);
     let backups = repositories.flat_map(|backups| backups.kept.iter().enumerate());
     backups
         .map(|(index, backup)| if index == 0 { backup.bytes } else { backup.added_bytes })
+        .chain(archives)
         .fold(0, u64::saturating_add)
+}
+
+/// Checks that a log may be archived further.
+pub(crate) fn check_archive(store: &Change<'_>, org: &OrgName) -> Result<(), OverQuota> {
+    let Some(most) = super::of(store.get(org.as_str())).backup_bytes else { return Ok(()) };
+    let used = used(store, org);
+    if used < most { Ok(()) } else { Err(OverQuota::Backups { org: org.to_string(), most, used }) }
 }
 
 /// Checks a backup after which `keep` are left. Only a backup applies a lower `keep`, so that one is always allowed.

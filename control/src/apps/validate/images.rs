@@ -113,6 +113,11 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     {
         faults.add(at("backup.exclude"), what);
     }
+    if let Some(what) =
+        spec.backup.archive.as_ref().and_then(|path| BackupSpec::archive_fault(path, &spec.volumes))
+    {
+        faults.add(at("backup.archive"), what);
+    }
     if spec.image.is_none()
         && spec.bundle.is_none()
         && spec.mounted_volumes().any(|volume| volume.path_in_app().is_some())

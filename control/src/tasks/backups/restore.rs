@@ -4,8 +4,8 @@ use super::{BackupLoop, WITHIN, repository};
 use crate::apps::{records, restores, seeding};
 use crate::state::attach::AskError;
 use crate::state::store::StoreError;
-use crate::state::store::objects::{RestoreInProgress, Service, VolumeSet};
-use atoll_model::{NodeName, VolumeName};
+use crate::state::store::objects::{Backups, RestoreInProgress, Service, VolumeSet};
+use atoll_model::{Feature, NodeName, VolumeName};
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::RestoreVolumes;
 use std::time::Duration;
@@ -23,7 +23,23 @@ impl BackupLoop {
         // A preview's branch may have other volumes than its source.
         let volumes =
             target.iter().filter(|_| restoring.source.is_none()).flat_map(|target| &target.spec.volumes);
+        let backups = self.store.get::<Backups>(&Backups::tail(source, &restoring.of));
+        let backup =
+            backups.iter().flat_map(|backups| &backups.kept).find(|backup| backup.id == restoring.backup);
+        let reads_archives = self
+            .world
+            .borrow()
+            .nodes
+            .get(&set.host)
+            .is_some_and(|seen| seen.facts.has(Feature::BACKUP_ARCHIVE));
+        if restoring.until_ms.is_some() && (!reads_archives || backup.is_none()) {
+            let cause =
+                format!("the backup is gone, or host {} is too old for the archive of its log", set.host);
+            return self.finish_restore(set, Err(cause)).await;
+        }
         let question = RestoreVolumes {
+            until_ms: restoring.until_ms.unwrap_or(0),
+            backup_ms: backup.map_or(0, |backup| backup.at_ms),
             volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
             set: set.id.to_string(),
             backup: restoring.backup.clone(),

@@ -29,7 +29,10 @@ impl BackupLoop {
     /// Returns whether it has a result.
     pub(super) async fn verify(&self, set: VolumeSet, newest: Backup) -> Result<bool, StoreError> {
         let (tried_ms, backup) = (unix_ms(), newest.id.clone());
-        let question = RestoreVolumes { backup, verify_only: true, ..RestoreVolumes::default() };
+        let backups = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+        let has_archive =
+            backups.is_some_and(|backups| self.store.read(|store| super::has_archive(store, &backups)));
+        let question = RestoreVolumes { backup, verify_only: true, has_archive, ..RestoreVolumes::default() };
         let mut result = match self.read_back(&set.host, &repository(&set.cluster, &set.id), question).await {
             // A restart of the host says nothing about the backup.
             Err(AskError::Gone) => return Ok(false),

@@ -1,7 +1,10 @@
 //! The manifest text of each database.
 //!
 //! In a template, `@word@` is a placeholder, and a line that begins with `?VARIANT ` is only for that variant: `image` or
-//! `program`, which is either `host` or `provided`; `mysql` or `mariadb`; and `inline`.
+//! `program`, which is either `host` or `provided`; `mysql` or `mariadb`; and `inline` for a manifest's own text, or else `merged`.
+
+/// The label of a service with the major version of its PostgreSQL, where the manifest shows that.
+pub const VERSION_LABEL: &str = "database_version";
 
 /// A database server that Atoll can run.
 #[derive(Debug)]
@@ -20,7 +23,17 @@ pub(super) const ENGINES: [DatabaseEngine; 3] = [
         name: "postgres",
         version: "17",
         template: include_str!("postgres.toml.in"),
-        fixed_settings: &["port", "listen_addresses", "data_directory", "config_file", "hba_file"],
+        fixed_settings: &[
+            "port",
+            "listen_addresses",
+            "data_directory",
+            "config_file",
+            "hba_file",
+            "archive_mode",
+            "archive_command",
+            "archive_library",
+            "wal_segment_size",
+        ],
     },
     DatabaseEngine {
         name: "redis",
@@ -97,7 +110,7 @@ impl DatabaseTemplate<'_> {
         // Debian has MariaDB in place of MySQL.
         let is_mariadb = self.programs == DatabasePrograms::Host || image.contains("mariadb");
         variants.push(if is_mariadb { "mariadb" } else { "mysql" });
-        variants.extend(region.map(|_| "inline"));
+        variants.push(if region.is_some() { "inline" } else { "merged" });
         let lines = self.engine.template.split_inclusive('\n').filter_map(|line| {
             match line.strip_prefix('?').and_then(|rest| rest.split_once(' ')) {
                 Some((variant, line)) => variants.contains(&variant).then_some(line),
@@ -111,7 +124,16 @@ impl DatabaseTemplate<'_> {
         let arguments = name.into_iter().chain(self.arguments.iter().map(String::as_str));
         let arguments =
             Vec::from_iter(arguments.map(|word| format!(", {}", quoted(&word.replace('$', "$$")))));
+        // The tag of another image may have any number.
+        let is_known = ["postgres:", "postgis:", ":pg", "-pg"].iter().any(|part| image.contains(part));
+        let major = postgres_major(image)
+            .filter(|major| is_known && (9..100).contains(major))
+            .or_else(|| leading_number(version));
+        let major =
+            major.filter(|_| region.is_none()).map(|major| format!(", {VERSION_LABEL} = \"{major}\""));
+        let size_bytes = self.size.as_deref().and_then(|size| atoll_model::size::parse_size(size).ok());
         let values = [
+            ("@major@", major.as_deref().unwrap_or_default()),
             ("@name@", self.name),
             ("@region@", region.unwrap_or_default()),
             ("@secret@", &Self::secret(self.name)),
@@ -121,6 +143,7 @@ impl DatabaseTemplate<'_> {
             ("@version@", version),
             ("@path@", postgres_volume(image)),
             ("@image@", &quoted(image)),
+            ("@size_mib@", &(size_bytes.unwrap_or(0) >> 20).to_string()),
             ("@size@", &size.unwrap_or_default()),
             ("@settings@", &arguments.concat()),
         ];
@@ -134,13 +157,23 @@ fn quoted(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 
+fn leading_number(text: &str) -> Option<u32> {
+    text.split(|char: char| !char.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The major version in a tag such as `17.2-alpine` or `0.8.0-pg17`.
+fn postgres_major(image: &str) -> Option<u32> {
+    let (_, tag) = image.split('@').next()?.rsplit('/').next()?.split_once(':')?;
+    leading_number(tag.rsplit("pg").next()?)
+}
+
 /// The volume that an image of PostgreSQL declares. It has moved with version 18.
 fn postgres_volume(image: &str) -> &'static str {
-    let name = image.split('@').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
-    let tag = name.split_once(':').map_or("", |(_, tag)| tag.rsplit("pg").next().unwrap_or(tag));
-    let major =
-        tag.split(|char: char| !char.is_ascii_digit()).next().and_then(|digits| digits.parse::<u32>().ok());
-    if major.is_some_and(|major| major < 18) { "/var/lib/postgresql/data" } else { "/var/lib/postgresql" }
+    if postgres_major(image).is_some_and(|major| major < 18) {
+        "/var/lib/postgresql/data"
+    } else {
+        "/var/lib/postgresql"
+    }
 }
 
 #[cfg(test)]

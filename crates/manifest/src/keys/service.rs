@@ -459,6 +459,12 @@ pub(crate) const BACKUP: KeyTable = key_table! {
         text: "Files and folders that are left out, each beginning with a volume's name; no wildcards. Together with \
             `before`, a backup fails while the service does not run",
     }
+    "archive" {
+        example: r#"archive = "data/archive""#,
+        default: "none",
+        text: "A folder whose files the host [moves to the backup storage](../guides/apps/volumes.md#archive-a-log) \
+            every 15 s, for point-in-time recovery",
+    }
 };
 
 pub(crate) const RELEASE: KeyTable = key_table! {

@@ -32,8 +32,15 @@ pub(crate) fn read(
             None => exclude.push(path),
         }
     }
+    let archive = table.string("archive", problems).map(|(path, at)| {
+        if let Some(what) = BackupSpec::archive_fault(&path, variables.volumes) {
+            problems.add(at, &table.path_of("archive"), what);
+        }
+        path
+    });
     BackupSpec {
         off: false,
+        archive,
         exclude,
         schedule: read_cron(&table, problems),
         keep: table

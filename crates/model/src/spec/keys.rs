@@ -528,6 +528,11 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             scope: Scope::OwnHosts,
             field: "backup.exclude",
             is_used: |spec| !spec.backup.exclude.is_empty(),
+        }, Requirement {
+            feature: Feature::BACKUP_ARCHIVE,
+            scope: Scope::OwnHosts,
+            field: "backup.archive",
+            is_used: |spec| spec.backup.archive.is_some(),
         }],
     }
     "release" {

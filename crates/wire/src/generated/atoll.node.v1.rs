@@ -350,7 +350,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 30, 31"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -388,6 +388,8 @@ pub mod control_message {
         CheckEngine(super::CheckEngine),
         #[prost(message, tag = "26")]
         ListRetainedData(super::ListRetainedData),
+        #[prost(message, tag = "27")]
+        ArchiveLog(super::ArchiveLog),
         #[prost(message, tag = "30")]
         ReadHealth(super::ReadHealth),
         #[prost(message, tag = "31")]
@@ -942,9 +944,40 @@ pub struct BackUpVolumes {
     /// Organizations take turns. Empty from an earlier control.
     #[prost(string, tag = "10")]
     pub org: ::prost::alloc::string::String,
+    /// BackupSpec.archive, or empty.
+    #[prost(string, tag = "11")]
+    pub archive: ::prost::alloc::string::String,
+    /// The repository may have the archive of a log, whose unused files are to be removed.
+    #[prost(bool, tag = "12")]
+    pub has_archive: bool,
     /// Files and folders that are left out, each as VOLUME/PATH.
     #[prost(string, repeated, tag = "90")]
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Tells the host to move the files of BackupSpec.archive to the repository. The answer is an ArchiveAnswer. The fields are
+/// those of BackUpVolumes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveLog {
+    #[prost(string, tag = "1")]
+    pub set: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub ticket: u64,
+    #[prost(string, tag = "3")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub org: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub archive: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub latest: ::core::option::Option<LatestBackup>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveAnswer {
+    #[prost(uint64, tag = "1")]
+    pub added_bytes: u64,
+    /// The folder is missing, or no backup has begun with it.
+    #[prost(bool, tag = "2")]
+    pub needs_backup: bool,
 }
 /// Tells the host to write the files of a backup into new volumes. The answer is a ServeAnswer.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -975,6 +1008,15 @@ pub struct RestoreVolumes {
     /// Remove the backup's dump: a preview's scrub commands can't reach it.
     #[prost(bool, tag = "8")]
     pub discard_dump: bool,
+    /// The time to which the archive of its log is to bring the backup; the largest number for all of it, 0 for none.
+    #[prost(uint64, tag = "9")]
+    pub until_ms: u64,
+    /// The backup's time, if there is `until_ms`.
+    #[prost(uint64, tag = "10")]
+    pub backup_ms: u64,
+    /// With `verify_only`, as in BackUpVolumes.
+    #[prost(bool, tag = "11")]
+    pub has_archive: bool,
 }
 /// The first message has the action. For WRITE, the content follows it once the reply says that it can.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1340,7 +1382,7 @@ pub struct NodeMessage {
     pub last: bool,
     #[prost(
         oneof = "node_message::Answer",
-        tags = "3, 4, 6, 7, 8, 9, 10, 11, 12, 30, 31"
+        tags = "3, 4, 6, 7, 8, 9, 13, 10, 11, 12, 30, 31"
     )]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
@@ -1360,6 +1402,8 @@ pub mod node_message {
         Cache(super::CacheAnswer),
         #[prost(message, tag = "9")]
         Backup(super::BackupAnswer),
+        #[prost(message, tag = "13")]
+        Archive(super::ArchiveAnswer),
         #[prost(message, tag = "10")]
         Certificates(super::CertificatesAnswer),
         #[prost(message, tag = "11")]

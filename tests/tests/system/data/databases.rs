@@ -1,6 +1,9 @@
 //! Databases of `atoll add`, with the real PostgreSQL, Redis, MySQL and MariaDB.
 
 mod dumps;
+mod point_in_time;
+mod shop;
+mod upgrades;
 
 use atoll_testkit::{Atoll, CliOutput, Options, Platform, containers, require, wait_until};
 use std::fs;

@@ -278,6 +278,7 @@ fn known_calls(platform: &Platform) -> Value {
         "POST /v1/apps/{app}/services/{service}/backups/verify": [{ "path": { "app": "keeper", "service": "web" } }],
         "GET /v1/apps/{app}/retained-data": [{ "path": { "app": "careless" } }],
         "GET /v1/apps/{app}/retained-data/{id}/archive": [{ "path": { "app": "careless", "id": retained_data(platform) } }],
+        "GET /v1/apps/{app}/services/{service}/recovery-windows": [{ "path": { "app": "keeper", "service": "web" } }],
         "GET /v1/backups/{id}/archive": [{ "path": { "id": backups[0]["id"] } }],
         "POST /v1/backups/{id}/restore": [{ "path": { "id": backups[0]["id"] } }],
         "DELETE /v1/backups/{volumes_id}": [{ "path": { "volumes_id": backups[1]["volumes_id"] } }],

@@ -32,6 +32,12 @@ pub(crate) struct Backups {
     /// Why the storage did not show them at its last scan; empty if it did.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub storage_failure: String,
+    /// The size of the archive of their log, as of its last notable change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_bytes: Option<u64>,
+    /// Why their log is not archived; empty if it is, or if they have none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub archive_failure: String,
     /// Whether they were found in the storage, and may be of any of the service's regions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_region_unknown: bool,
@@ -150,6 +156,8 @@ impl Backups {
             tried_ms: 0,
             failure: String::new(),
             storage_failure: String::new(),
+            archive_bytes: None,
+            archive_failure: String::new(),
             is_region_unknown: false,
             is_removal_deferred: false,
             asked_ms: 0,
@@ -166,8 +174,11 @@ impl Backups {
 
     /// Why the volumes lack a current backup that can be restored, if an attempt or the storage has shown that.
     pub(crate) fn problem(&self) -> Option<String> {
-        let causes =
-            [("the last backup failed", &self.failure), ("no backup can be restored", &self.storage_failure)];
+        let causes = [
+            ("the last backup failed", &self.failure),
+            ("no backup can be restored", &self.storage_failure),
+            ("its log is not archived", &self.archive_failure),
+        ];
         causes
             .iter()
             .find(|(_, cause)| !cause.is_empty())

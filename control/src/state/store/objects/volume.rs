@@ -78,6 +78,9 @@ pub(crate) struct RestoreInProgress {
     pub source: Option<ClusterName>,
     /// SHA-256 in hex.
     pub backup: String,
+    /// The time to which the archive of its log brings the backup, or [`atoll_backup::LATEST`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
     /// Why it has failed. It is not tried again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,

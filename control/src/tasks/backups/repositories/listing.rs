@@ -2,7 +2,9 @@
 
 use super::{Repositories, RepositoryLocation};
 use crate::state::store::objects::Backup;
-use atoll_backup::{FileName, Folder, HttpError, RepositoryFileKind, RepositoryMetadata, StoredBackup};
+use atoll_backup::{
+    ArchiveIndex, FileName, Folder, HttpError, RepositoryFileKind, RepositoryMetadata, StoredBackup,
+};
 use atoll_model::{AppName, ClusterName, ObjectId, OrgName};
 use bytes::Bytes;
 use std::io::{self, Read};
@@ -120,12 +122,17 @@ impl Repositories {
         Ok(BackupList { has_damaged: backups.len() < count, kept: backups })
     }
 
-    async fn small_files(
+    /// The archive of a log in a repository.
+    pub(crate) async fn archive(&self, repository: &str) -> Result<ArchiveIndex, ListingError> {
+        Ok(ArchiveIndex::new(&self.files(repository, RepositoryFileKind::Log).await?))
+    }
+
+    async fn files(
         &self,
         repository: &str,
         kind: RepositoryFileKind,
-    ) -> Result<Vec<FileName>, ListingError> {
-        let files = match &self.place {
+    ) -> Result<Vec<(String, u64)>, ListingError> {
+        Ok(match &self.place {
             RepositoryLocation::Folder(root) => {
                 let folder = Folder::new(&root.join(repository));
                 blocking(move || folder.list(kind)).await?
@@ -133,7 +140,15 @@ impl Repositories {
             RepositoryLocation::Bucket(place) => {
                 place.bucket.list(&place.http, &place.prefix(repository), kind).await?
             }
-        };
+        })
+    }
+
+    async fn small_files(
+        &self,
+        repository: &str,
+        kind: RepositoryFileKind,
+    ) -> Result<Vec<FileName>, ListingError> {
+        let files = self.files(repository, kind).await?;
         let small = files.iter().filter(|(_, bytes)| *bytes <= RepositoryMetadata::FILE_BYTES_MAX);
         Ok(small.filter_map(|(id, _)| FileName::new(kind, id)).take(FILES_MAX).collect())
     }

@@ -77,6 +77,16 @@ impl Replication {
         is_needed
     }
 
+    /// Has the followers copy files that were added without the lock. Whoever holds it does that at its end.
+    pub(crate) async fn publish_additions(&self, repository: &str) -> Result<(), String> {
+        let is_due =
+            |state: &ReplicationState| !state.followers.is_empty() && !state.expects_upload(repository);
+        match self.try_lock(repository, is_due) {
+            Some(lock) if !lock.needs_repair(false).await => lock.publish().await,
+            _ => Ok(()),
+        }
+    }
+
     fn try_lock(
         &self,
         repository: &str,

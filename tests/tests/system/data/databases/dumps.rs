@@ -1,52 +1,11 @@
 //! Databases that are a few keys of the manifest, with `atoll db import` and `export`.
 
-use super::{CLIENT, DATABASES, Database, SHOP, rows};
-use atoll_testkit::{Atoll, CliOutput, Options, Platform, containers, require};
+use super::DATABASES;
+use super::shop::{Shop, on_hosts};
+use atoll_testkit::{CliOutput, containers, require};
 use std::fs;
-use std::path::PathBuf;
-
-/// An app with a database, and a second one that stands for another provider's server.
-struct Shop {
-    platform: Platform,
-    atoll: Atoll,
-    folder: PathBuf,
-    database: &'static Database,
-}
 
 impl Shop {
-    fn start(options: Options, database: &'static Database, runtime: &str, keys: &str) -> Self {
-        let platform = Platform::start(options);
-        let (atoll, folder) =
-            (platform.atoll(), platform.manifest("shop", &SHOP.replace("manifest = 1", "manifest = 2")));
-        fs::write(folder.join("client.py"), CLIENT).unwrap();
-        for (name, variable) in [(database.kind, database.variable), ("other", "SOURCE")] {
-            let add = ["add", database.kind, "--name", name, "--variable", variable, "--runtime", runtime];
-            let _done = atoll.run_in(&folder, &add).expect_code(0);
-        }
-        let text = fs::read_to_string(folder.join("atoll.toml")).unwrap();
-        assert!(text.lines().count() < 30, "{text}");
-        fs::write(folder.join("atoll.toml"), text.replacen("{ engine", &format!("{{ {keys}, engine"), 1))
-            .unwrap();
-        platform.deploy(&folder);
-        Self { platform, atoll, folder, database }
-    }
-
-    fn run(&self, words: &str) -> CliOutput {
-        self.atoll.run_in(&self.folder, &Vec::from_iter(words.split(' ')))
-    }
-
-    fn query(&self, text: &str) -> String {
-        self.database.connect(&self.atoll, text).expect_code(0).stdout
-    }
-
-    fn write(&self, row: u64) {
-        self.query(&(self.database.write.replace('&', &row.to_string()).replace(r"\n", "\n") + "\n"));
-    }
-
-    fn rows(&self) -> Option<u64> {
-        rows(&self.database.read_by_url(&self.atoll).expect_code(0))
-    }
-
     fn import(&self, dump: &[u8]) -> CliOutput {
         fs::write(self.folder.join("given"), dump).unwrap();
         self.run(&format!("db import {} given --yes --no-backup", self.database.kind))
@@ -89,10 +48,6 @@ impl Shop {
         );
         assert!(!self.run("logs shop").expect_code(0).stdout.contains("SIGKILL"));
     }
-}
-
-fn on_hosts() -> Options {
-    Options::regions(&["was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock", "--sandbox"])
 }
 
 #[test]
@@ -156,6 +111,20 @@ fn check_postgresql(shop: &Shop) {
         (shop.rows(), shop.query("show timezone; select * from v;").as_str()),
         (Some(2), "Asia/Tokyo\n2\n")
     );
+
+    // The dump's settings win, and the others stay.
+    shop.query("alter database app set search_path = 'a b', public;");
+    let _done = shop.run("db export postgres settings.dump").expect_code(0);
+    let _done = shop.run("db export postgres rows.sql.gz").expect_code(0);
+    let plain = shop.run("exec shop/postgres -- pg_dump --create").expect_code(0).stdout;
+    for dump in [fs::read(shop.folder.join("settings.dump")).unwrap(), plain.into_bytes()] {
+        shop.query("alter database app set search_path = other; alter database app set lock_timeout = '9s';");
+        let _done = shop.import(&dump).expect_code(0);
+        assert_eq!(shop.query("show search_path; show lock_timeout;"), "\"a b\", public\n9s\n");
+    }
+    shop.write(3);
+    let _done = shop.run("db import postgres rows.sql.gz --yes --no-backup").expect_code(0);
+    assert_eq!(shop.rows(), Some(2));
 }
 
 fn check_redis(shop: &Shop) {

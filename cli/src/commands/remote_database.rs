@@ -1,6 +1,7 @@
 //! Finds a database's service, and runs scripts beside its instance.
 
-use super::scripts::Scripts;
+pub(super) mod scripts;
+
 use crate::api::{Api, FrameSender, encode};
 use crate::args::{Database, Global};
 use crate::commands::{api, service_selection, support};
@@ -9,21 +10,25 @@ use crate::out;
 use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, Target};
 use bytes::Bytes;
 use clap::ValueEnum;
+use scripts::{FLUSH_WAL, Scripts};
 use serde_json::Value;
 use std::fmt;
 use tokio::sync::mpsc;
 
 /// The label that says which database a service is.
-const LABEL: &str = "database";
+pub(super) const LABEL: &str = "database";
 /// How much of a script's standard error is kept, from its end.
 const MESSAGES_BYTES_MAX: usize = 4 << 10;
 
 /// A deployed database. It is displayed as `APP/SERVICE`.
-pub(in crate::commands) struct RemoteDatabase {
+pub(super) struct RemoteDatabase {
     pub(super) api: Api,
     pub(super) app: String,
     pub(super) service: String,
     pub(super) database: Database,
+    /// Whether its start script is that of the manifest's key `database`.
+    pub(super) is_expanded: bool,
+    pub(super) size_bytes: Option<u64>,
     instances_max: u64,
 }
 
@@ -31,7 +36,7 @@ pub(in crate::commands) struct RemoteDatabase {
 pub(super) type Input = mpsc::Receiver<Bytes>;
 
 impl RemoteDatabase {
-    pub(in crate::commands) async fn find(of: &str, global: &Global) -> Outcome<Self> {
+    pub(super) async fn find(of: &str, global: &Global) -> Outcome<Self> {
         let of = service_selection::resolve(Some(of), global).await?;
         let (app, service) = support::app_and_service(&of)?;
         let (shown, api) = (out::harmless(&of), api(global)?);
@@ -49,7 +54,18 @@ impl RemoteDatabase {
         let regions =
             revision["spec"]["regions"].as_object().into_iter().flat_map(|regions| regions.values());
         let instances_max = regions.filter_map(|scale| scale["max"].as_u64()).sum();
-        Ok(Self { api, app: app.to_owned(), service: service.to_owned(), database, instances_max })
+        let excluded = revision["spec"]["backup"]["exclude"].as_array();
+        let is_expanded = excluded.is_some_and(|paths| paths.iter().any(|path| path == "data/upgrade"));
+        let size_bytes = revision["spec"]["volumes"][0]["size_bytes"].as_u64();
+        Ok(Self {
+            api,
+            app: app.to_owned(),
+            service: service.to_owned(),
+            database,
+            is_expanded,
+            size_bytes,
+            instances_max,
+        })
     }
 
     /// Like [`Self::find`], for commands that must not pick one of several instances.
@@ -67,9 +83,18 @@ impl RemoteDatabase {
     }
 
     /// The command that opens the database's client.
-    pub(in crate::commands) fn client(&self, arguments: Vec<String>) -> Vec<String> {
+    pub(super) fn client(&self, arguments: Vec<String>) -> Vec<String> {
         let Scripts { login, client, .. } = self.scripts();
         shell(&format!("{login}\n{client}"), "connect", arguments)
+    }
+
+    /// Waits until the archive of its log has all that is committed.
+    pub(super) async fn flush_log(&self) -> Outcome {
+        if self.database != Database::Postgres {
+            return Err(Failure::failed("only PostgreSQL can be asked for them"));
+        }
+        out::note("archiving the latest writes");
+        self.run(("flush", FLUSH_WAL), &[], None, |_| Ok(())).await.map(drop)
     }
 
     /// Runs a script to its end, and returns the lines of its standard error. These are the details of a failure too.
@@ -147,7 +172,7 @@ async fn send(mut sender: FrameSender, input: Option<Input>) -> std::convert::In
 }
 
 /// Reads a specification as JSON, which may be of a newer version. Goes by the service's label, or else by the name of its image or program.
-pub(in crate::commands) fn database_of(spec: &Value) -> Option<Database> {
+pub(super) fn database_of(spec: &Value) -> Option<Database> {
     if let Some(label) = spec["labels"][LABEL].as_str() {
         return Database::from_str(label, true).ok();
     }

@@ -3,7 +3,7 @@
 //! Those would fail for roles that don't exist here, or act outside the staged database. Lines keep their numbers, which
 //! the client's errors name.
 
-use super::dump::DumpError;
+use super::DumpError;
 use std::io::{BufRead, Read, Write};
 
 /// A line can hold a whole row, which neither database allows to be larger.
@@ -16,6 +16,8 @@ const FRAMES: [(&str, &str); 3] = [
     ("-- MySQL dump", "-- Dump completed"),
     ("-- MariaDB dump", "-- Dump completed"),
 ];
+/// psql knows the name of the staged database.
+const ALTER_STAGED: &str = "ALTER DATABASE :DBNAME";
 const SKIPPED: &[&str] = &[
     "GRANT ",
     "REVOKE ",
@@ -82,6 +84,9 @@ struct Filter {
     awaited: Option<&'static str>,
     /// Whether `pg_dump --clean` may still be dropping what the staged database does not have.
     is_cleaning: bool,
+    is_in_transaction: bool,
+    /// What is written in place of the token that is left out.
+    replacement: &'static str,
     skipped: u64,
 }
 
@@ -99,6 +104,8 @@ pub(super) fn copy(
         connection: None,
         awaited: None,
         is_cleaning: false,
+        is_in_transaction: false,
+        replacement: "",
         skipped: 0,
     };
     let (mut line, mut kept) = (Vec::new(), Vec::new());
@@ -114,6 +121,12 @@ pub(super) fn copy(
         output.write_all(&kept).map_err(DumpError::Send)?;
     }
     match (filter.awaited, filter.context) {
+        (None, Context::Code) if filter.statement.is_some() => {
+            Err(DumpError::Refused("it is cut off: its last statement has no `;`".to_owned()))
+        }
+        (None, Context::Code) if filter.is_in_transaction => {
+            Err(DumpError::Refused("it is cut off: its last transaction has no COMMIT".to_owned()))
+        }
         (None, Context::Code) => Ok(filter.skipped),
         (Some(comment), _) => {
             Err(DumpError::Refused(format!("it is cut off: it lacks the line `{comment}`")))
@@ -142,6 +155,7 @@ impl Filter {
                 true => kept.extend_from_slice(token),
                 false => kept.extend(token.iter().filter(|byte| **byte == b'\n')),
             }
+            kept.extend_from_slice(std::mem::take(&mut self.replacement).as_bytes());
             at += length;
         }
         Ok(())
@@ -263,6 +277,11 @@ impl Filter {
         if is_mysql && words.starts_with("USE ") {
             self.connect(words.split(';').next().unwrap_or_default())?;
         }
+        if let Some(length) = database_setting(rest).filter(|_| !is_mysql) {
+            (self.statement, self.replacement) = (Some(Statement::Kept), ALTER_STAGED);
+            return Ok((length, false));
+        }
+        self.note_transaction(&words);
         let statement = self.classify(&words);
         self.skipped += u64::from(statement == Statement::Skipped && !words.starts_with("SET "));
         self.statement = Some(statement);
@@ -291,6 +310,21 @@ impl Filter {
         }
     }
 
+    /// A client that reaches the end within a transaction rolls that back, and still succeeds.
+    fn note_transaction(&mut self, words: &str) {
+        let words = Vec::from_iter(
+            words.split(';').next().unwrap_or_default().split([' ', '=']).filter(|word| !word.is_empty()),
+        );
+        match words[..] {
+            ["BEGIN", ..] | ["START", "TRANSACTION", ..] | ["SET", "AUTOCOMMIT", "0"] => {
+                self.is_in_transaction = true
+            }
+            ["ROLLBACK", "TO", ..] => {}
+            ["COMMIT" | "END" | "ROLLBACK", ..] => self.is_in_transaction = false,
+            _ => {}
+        }
+    }
+
     fn connect(&mut self, command: &str) -> Result<(), String> {
         match self.connection.get_or_insert_with(|| command.to_owned()) == command {
             true => Ok(()),
@@ -311,6 +345,43 @@ impl Filter {
             (self.awaited, self.is_cleaning) = (Some(*last), self.dialect == Dialect::Postgres);
         }
     }
+}
+
+/// The length of `ALTER DATABASE name` at the start, if the statement sets a parameter.
+fn database_setting(rest: &[u8]) -> Option<usize> {
+    let name = rest.strip_prefix(b"ALTER DATABASE ")?;
+    let mut is_quoted = false;
+    let length = name.iter().position(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted && *byte == b' '
+    })?;
+    let parameter = name[length..].strip_prefix(b" SET ")?;
+    // These name objects of the former server.
+    let is_local = ["TABLESPACE ", "default_tablespace ", "role "]
+        .iter()
+        .any(|start| parameter.starts_with(start.as_bytes()));
+    (!is_local).then_some(rest.len() - name.len() + length)
+}
+
+/// The settings of the database in the first bytes of an archive of `pg_dump`, as statements on one line. `pg_restore`
+/// applies them only to a database that it creates.
+pub(super) fn settings_of_archive(head: &[u8]) -> Vec<u8> {
+    let find = |text: &[u8], part: &[u8]| text.windows(part.len()).position(|window| window == part);
+    // An entry of the table of contents has its statements after their length, which has four bytes.
+    let statements = || {
+        let entry = &head[find(head, b"DATABASE PROPERTIES")?..];
+        let (before, text) = entry.split_at(find(entry, b"ALTER ")?);
+        text.get(..usize::try_from(u32::from_le_bytes(*before.last_chunk()?)).ok()?)
+    };
+    let mut settings = Vec::new();
+    for line in
+        statements().unwrap_or_default().split(|byte| *byte == b'\n').filter(|line| line.ends_with(b";"))
+    {
+        if let Some(length) = database_setting(line) {
+            settings.extend([ALTER_STAGED.as_bytes(), &line[length..]].concat());
+        }
+    }
+    settings
 }
 
 fn head(rest: &[u8]) -> String {
@@ -383,6 +454,7 @@ INSERT INTO t VALUES ('C:\', E'it''s \' ;
 REVOKE a;');
 ALTER TABLE t ALTER a SET DEFAULT ' OWNER TO ';
 CREATE USER MAPPING FOR a SERVER b;
+BEGIN; «ALTER DATABASE a SET TABLESPACE b;» COMMIT;
 COPY public.t (a) FROM stdin;
 GRANT it's
 \N
@@ -422,6 +494,9 @@ DELIMITER ;
             (Postgres, "-- PostgreSQL database dump\nCREATE TABLE t ();\n", "cut off"),
             (Mysql, "-- MySQL dump 10.13\nINSERT INTO t VALUES (1);\n", "cut off"),
             (Postgres, "COPY t FROM stdin;\n1\n", "cut off"),
+            (Postgres, "begin;\ninsert into t values (1); rollback to a;\n", "no COMMIT"),
+            (Mysql, "SET autocommit=0;\nINSERT INTO t VALUES (1);\n", "no COMMIT"),
+            (Mysql, "INSERT INTO t VALUES (1),(2)", "no `;`"),
             (Mysql, "INSERT INTO t VALUES ('a", "cut off"),
             (Postgres, "\\connect a\n\\connect b\n", "line 2: it is a dump of several"),
             (Mysql, "USE a;\nuse b;", "several"),

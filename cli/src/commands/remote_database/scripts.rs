@@ -5,7 +5,7 @@
 
 use crate::args::Database;
 
-pub(super) struct Scripts {
+pub(in crate::commands) struct Scripts {
     /// Finds the credentials in the instance's environment, by the names of `atoll add` or of the official images.
     pub login: &'static str,
     pub client: &'static str,
@@ -13,9 +13,9 @@ pub(super) struct Scripts {
     pub functions: &'static str,
     /// Writes a dump. `$1` is `sql` if plain text is wanted.
     pub export: &'static str,
-    /// Writes a dump of another server. Its input has the lines of [`super::import`], which the audit log must not have.
+    /// Writes a dump of another server. Its input has the lines of `atoll db import`, which the audit log must not have.
     pub fetch: &'static str,
-    /// Reads a dump. `$2` is `sql` for plain text.
+    /// Reads a dump. `$2` is `sql` for plain text. An archive of PostgreSQL follows a line with its settings.
     pub stage: &'static str,
     /// Prints what the database has afterwards.
     pub commit: &'static str,
@@ -33,7 +33,7 @@ impl Scripts {
 }
 
 /// Comes before `stage`, and ends it before the database's disk is full: PostgreSQL would stop then.
-pub(super) const SPACE_GUARD: &str = r#"
+pub(in crate::commands) const SPACE_GUARD: &str = r#"
 data=${VOLUME_DATA:-${PGDATA:-/var/lib/mysql}}
 while sleep 0.2 && kill -0 $$ 2>/dev/null && space=$(stat -f -c '%a %b %S' "$data" 2>/dev/null); do
   set -- $space
@@ -42,11 +42,22 @@ while sleep 0.2 && kill -0 $$ 2>/dev/null && space=$(stat -f -c '%a %b %S' "$dat
   kill $$; break
 done >/dev/null &"#;
 
+/// Has PostgreSQL finish its WAL segment, and waits until the host has archived that. The transaction before it lets a
+/// recovery see that it has passed any earlier time.
+pub(super) const FLUSH_WAL: &str = r#"
+segment=$(admin -c "SELECT txid_current() WHERE txid_current() < 0" -c "SELECT pg_walfile_name(pg_switch_wal())")
+waited=0
+while [ -f "$VOLUME_DATA/live/pg_wal/archive_status/$segment.ready" ] || [ -f "$VOLUME_DATA/archive/$segment.gz" ]; do
+  [ $((waited += 1)) -lt 450 ] || { echo "the backup storage has not taken them within 90 s" >&2; exit 1; }
+  sleep 0.2
+done
+[ -d "$VOLUME_DATA/archive" ] || { echo "it is interrupted until the next backup" >&2; exit 1; }"#;
+
 const POSTGRES: Scripts = Scripts {
     login: r#"export PGHOST=127.0.0.1 PGPORT="$PORT" PGUSER="${PGUSER:-${POSTGRES_USER:-postgres}}"
 export PGDATABASE="${PGDATABASE:-${POSTGRES_DB:-$PGUSER}}" PGPASSWORD="${PGPASSWORD:-$POSTGRES_PASSWORD}""#,
     client: r#"[ -t 0 ] || set -- -v ON_ERROR_STOP=1 "$@"; exec psql "$@""#,
-    functions: r#"export PGOPTIONS="-c client_min_messages=warning -c statement_timeout=0"
+    functions: r#"export PGOPTIONS="-c client_min_messages=warning -c statement_timeout=0 -c default_transaction_read_only=off"
 admin() { psql -qAtX -v ON_ERROR_STOP=1 -v live="$PGDATABASE" -d template1 "$@"; }"#,
     export: r#"
 admin >&2 <<'END'
@@ -66,6 +77,7 @@ SELECT format('DROP DATABASE %I', datname) FROM pg_database d
 CREATE DATABASE :"staged" TEMPLATE template0;
 END
 [ "$2" != sql ] || exec psql -qX -v ON_ERROR_STOP=1 -o /dev/null -d "$1" -f -
+IFS= read -r settings; printf '%s\n' "$settings" | admin -d "$1"
 exec pg_restore --exit-on-error --clean --if-exists --no-owner --no-acl --no-tablespaces --no-subscriptions -d "$1""#,
     commit: r#"
 tables=$(admin -d "$1" -c ANALYZE -c "SELECT count(*) FROM pg_stat_user_tables")
@@ -76,7 +88,12 @@ admin -1 -v staged="$1" -v replaced="$1_replaced" -v former="$former" -f - <<'EN
 SET lock_timeout = '20s';
 ALTER DATABASE :"live" RENAME TO :"replaced";
 ALTER DATABASE :"staged" RENAME TO :"live";
-UPDATE pg_db_role_setting SET setdatabase = (SELECT oid FROM pg_database WHERE datname = :'live') WHERE setdatabase = :former;
+SELECT oid AS present FROM pg_database WHERE datname = :'live' \gset
+UPDATE pg_db_role_setting new SET setconfig = new.setconfig || ARRAY(SELECT one FROM unnest(old.setconfig) one
+    WHERE split_part(one, '=', 1) NOT IN (SELECT split_part(other, '=', 1) FROM unnest(new.setconfig) other))
+  FROM pg_db_role_setting old WHERE (new.setdatabase, old.setdatabase, old.setrole) = (:present, :former, new.setrole);
+UPDATE pg_db_role_setting SET setdatabase = :present
+  WHERE setdatabase = :former AND setrole NOT IN (SELECT setrole FROM pg_db_role_setting WHERE setdatabase = :present);
 END
 while kill -0 $! 2>/dev/null; do
   admin -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid = $former" >/dev/null || true
@@ -181,7 +198,7 @@ for module in /usr/local/lib/redis/modules/*.so; do [ ! -f "$module" ] || set --
 has replication role:master || { echo "the database is a replica" >&2; exit 1; }
 cd "$folder"
 redis-server "$@" --databases "$(live config get databases | tail -1)" >/dev/null &
-trap 'live replicaof no one >/dev/null || true; kill $! 2>/dev/null || true; rm -rf "$folder"' EXIT; trap 'exit 1' TERM HUP
+trap 'live replicaof no one >/dev/null || true; kill -9 $! 2>/dev/null || true; wait; rm -rf "$folder" || true' EXIT; trap 'exit 1' TERM HUP
 pause() { sleep 0.1; kill -0 $! 2>/dev/null || { grep ' # ' log | tail -5 >&2; exit 1; }; }
 until [ "$(REDISCLI_AUTH= redis-cli -s s ping 2>/dev/null)" = PONG ]; do pause; done
 keys=$(REDISCLI_AUTH= redis-cli -s s info keyspace 2>/dev/null | tr -d '\r' | sed -n 's/.*:keys=\([0-9]*\).*/\1 +/p')
