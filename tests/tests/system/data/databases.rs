@@ -296,7 +296,8 @@ fn restore_under_load(options: Options, databases: &[Database], add_flags: &[&st
     let strangers = [
         ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
         ("redis-cli -e -h redis ping", "NOAUTH"),
-        ("mariadb -h mysql -u root -e 'select 1'", "denied"),
+        // MySQL refuses an unknown account with the error of a random authentication plugin.
+        ("mariadb -h mysql -u root -e 'select 1' || mariadb -h mysql -u app -e 'select 1'", "denied"),
     ];
     for (client, refusal) in &strangers[..databases.len()] {
         let refused = atoll.run(&["exec", "shop/web", "--", "sh", "-c", client]);
