@@ -71,6 +71,8 @@ pub(crate) struct Assignment {
     pub isolate_by_default: bool,
     /// Whether it has its service's address.
     pub has_service_address: bool,
+    /// The id of the volumes that its own continue, if it is named after those.
+    pub inherited_hostname: Option<ObjectId>,
 }
 
 /// The host's instances and their tasks.
@@ -207,6 +209,7 @@ impl Fleet {
             },
             (None, spec) => {
                 let why = spec.as_ref().err().cloned();
+                let inherited_hostname = assignment.inherited_hostname.clone();
                 let Assignment { cluster, revision, calls, is_job, build, volumes, volumes_exist, .. } =
                     *assignment;
                 let new = InstanceRecord::new(instance, cluster, revision, spec.unwrap_or_default(), calls);
@@ -220,6 +223,7 @@ impl Fleet {
                     build,
                     is_isolated,
                     has_service_address: assignment.has_service_address,
+                    inherited_hostname,
                     adopts_files: assignment.adopts_files,
                     volumes,
                     has_new_volumes,

@@ -94,6 +94,9 @@ pub(crate) struct InstanceRecord {
     /// Whether it has its service's address, in place of one of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_service_address: bool,
+    /// The id of the volumes that its own continue, if it is named after those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_hostname: Option<ObjectId>,
     /// Whether it is a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
@@ -164,7 +167,8 @@ impl InstanceRecord {
 
     /// See [`atoll_model::InstanceSelector::hostname`].
     pub(crate) fn hostname(&self) -> String {
-        self.volumes.as_ref().map_or_else(|| self.instance.to_string(), ToString::to_string)
+        let volumes = self.inherited_hostname.as_ref().or(self.volumes.as_ref());
+        volumes.map_or_else(|| self.instance.to_string(), ToString::to_string)
     }
 
     /// The state of an instance that has never been started.
@@ -203,6 +207,7 @@ impl InstanceRecord {
             container: None,
             is_isolated: false,
             has_service_address: false,
+            inherited_hostname: None,
             container_folders: Vec::new(),
             anonymous_volumes: BTreeMap::new(),
             files_since_ms: None,

@@ -119,11 +119,19 @@ pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
             set.switch_warning
         )));
     }
+    let is_elsewhere = |old: &VolumesView| old.state == VolumeState::Replaced && old.region != new.region;
     let is_peer =
-        |set: &VolumesView| set.service == new.service && set.id != new.id && set.instance.is_some();
-    if all.iter().any(|set| is_peer(set) && set.state != VolumeState::Replaced) {
+        |set: &VolumesView| set.id != new.id && set.instance.is_some() && set.state != VolumeState::Replaced;
+    let siblings = || all.iter().filter(|set| set.service == new.service);
+    if siblings().any(is_peer) {
         out::note(
-            "warning: with other volumes, the instance has another `$ATOLL_ADDRESS` and `$ATOLL_HOSTNAME`. If the service's \
+            "warning: the service's other instances keep their data. If they replicate, they may overwrite that of this one: to \
+             take a cluster back, delete the app, restore every member, and deploy",
+        );
+    }
+    if siblings().any(is_elsewhere) && siblings().any(is_peer) {
+        out::note(
+            "warning: in another region, an instance has another `$ATOLL_ADDRESS` and `$ATOLL_HOSTNAME`. If the service's \
              instances know each other by those, introduce them again, as with CLUSTER MEET in Redis",
         );
     }

@@ -77,6 +77,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             .isolate_networks,
         has_service_address: false,
         adopts_files: false,
+        hostname: inherited_hostname(change, placement, spec).unwrap_or_default(),
         build: String::new(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
@@ -84,6 +85,14 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             ..with_hostname(placement, spec).as_ref().into()
         }),
     }
+}
+
+/// A restored member of a cluster keeps its hostname, and so its address, by which its peers and its own data know it.
+///
+/// COMPAT(3a0bc0ae): its nodes ignore the field, and run no instance with a network identity.
+fn inherited_hostname(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec) -> Option<String> {
+    let id = placement.volumes.as_ref().filter(|_| spec.network_identity)?;
+    Some(change.get::<VolumeSet>(&VolumeSet::tail(&placement.cluster, id))?.restored_of?.to_string())
 }
 
 /// Sets `ATOLL_URL`, unless the service has a variable of that name.

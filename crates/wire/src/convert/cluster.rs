@@ -52,8 +52,9 @@ impl TryFrom<record::Placement> for InstancePlacement {
     fn try_from(body: record::Placement) -> Result<Self, RecordError> {
         let drains = body.state() == record::placement::State::Drain;
         cluster_name(&body.cluster)?;
-        let volumes = body.spec.map(|spec| spec.volume_set).filter(|id| !id.is_empty());
-        let hostname = volumes.unwrap_or(body.instance);
+        let volumes = body.spec.map(|spec| spec.volume_set).unwrap_or_default();
+        let hostname =
+            [body.hostname, volumes].into_iter().find(|id| !id.is_empty()).unwrap_or(body.instance);
         Ok(Self { cluster: body.cluster, host: body.host, revision: body.revision, hostname, drains })
     }
 }

@@ -1230,6 +1230,9 @@ pub struct Placement {
     /// one when this one reports PREPARED.
     #[prost(bool, tag = "10")]
     pub adopts_files: bool,
+    /// If set, it takes the place of Spec.volume_set in the instance's hostname: the id of the volumes that these continue.
+    #[prost(string, tag = "11")]
+    pub hostname: ::prost::alloc::string::String,
     /// For a job that builds the spec's bundle: `atoll_model::build::BuildOrder` as JSON.
     #[prost(string, tag = "100")]
     pub build: ::prost::alloc::string::String,

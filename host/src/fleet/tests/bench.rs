@@ -308,6 +308,7 @@ impl Bench {
             adopts_files: false,
             isolate_by_default: false,
             has_service_address: false,
+            inherited_hostname: None,
         };
         self.placed.insert(instance.clone(), assignment);
         self.place_again(&instance);
