@@ -3,7 +3,8 @@
 use super::DiskSpace;
 use atoll_model::size::format_size;
 use atoll_process::files::private_dir;
-use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, major, minor, setxattr};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, major, minor, removexattr, setxattr};
+use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -14,6 +15,8 @@ use std::process::Command;
 pub(crate) const SUFFIX: &str = ".img";
 /// The extended attribute of the file system's root with its [`Geometry`].
 const ATTRIBUTE: &str = "user.atoll.size";
+/// An attribute that no image has. Its removal is a write that changes nothing.
+const ABSENT_ATTRIBUTE: &str = "user.atoll.absent";
 const TOOLS_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 const MIB: u64 = 1 << 20;
 
@@ -73,6 +76,24 @@ impl DiskImage {
     /// Whether the host could not add its own files. Unlike blocks, inodes have no reserve for root.
     pub(crate) fn lacks_inodes(&self) -> bool {
         self.exists() && rustix::fs::statvfs(&self.folder).is_ok_and(|disk| disk.f_ffree < 2)
+    }
+
+    /// Whether the kernel has made the file system read-only after an error. In recent kernels, its mount does not show that.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.exists()
+            && is_mount_point(&self.folder)
+            && removexattr(&self.folder, ABSENT_ATTRIBUTE) == Err(Errno::ROFS)
+    }
+
+    /// Takes the space of a thick image again where it has holes: `fstrim` punches them through the loop device.
+    pub(crate) fn reallocate(&self) -> io::Result<()> {
+        let (geometry, allocated) =
+            (self.geometry().ok_or(io::ErrorKind::NotFound)?, self.file.metadata()?.blocks() * 512);
+        if allocated < geometry.file_bytes() {
+            self.allocate(geometry)
+        } else {
+            self.open_with_room(geometry).map(drop)
+        }
     }
 
     /// Makes an empty image and mounts it. A failure leaves nothing behind.

@@ -143,6 +143,8 @@ fn measure_volumes(context: &HostContext) -> Option<Vec<VolumeUsage>> {
     let usages = sets.into_iter().filter(|entry| !entry.cluster.is_empty()).filter_map(|entry| {
         let set = entry.set.parse().ok()?;
         let image = volumes.image_of(&set);
+        // Volumes without an instance keep their reservation too. An instance warns of a failure.
+        let _is_folder_or_has_holes = image.reallocate().is_err();
         Some(VolumeUsage {
             set,
             cluster: entry.cluster,

@@ -4,6 +4,7 @@
 use super::Instance;
 use crate::disk::DiskSpace;
 use crate::runtime_class::RuntimeClass;
+use crate::supervisor::Event;
 use crate::volumes::RESTORED_DUMP_FOLDER;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -17,6 +18,9 @@ const FULL_PERCENT: u64 = 85;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shortages {
     has_full_volumes: bool,
+    has_read_only_volumes: bool,
+    /// Whether the image of its volumes has holes, for which the host's disk has no room.
+    lacks_reservation: bool,
     has_restored_dump: bool,
     oom_kills: u64,
 }
@@ -34,9 +38,23 @@ impl Shortages {
                 "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: do that if data is missing, and then delete it"
             )
         };
-        [self.has_full_volumes.then(volumes), self.has_restored_dump.then(dump), self.oom_warning()]
-            .into_iter()
-            .flatten()
+        let image = match (self.has_read_only_volumes, self.lacks_reservation) {
+            (true, _) => Some(
+                "an error of the host's disk has made its volumes read-only; it restarts when that disk has room",
+            ),
+            (false, true) => Some(
+                "the host's disk can't reserve the `size` of its volumes, so writes may fail: tell the operator",
+            ),
+            (false, false) => None,
+        };
+        [
+            image.map(str::to_owned),
+            self.has_full_volumes.then(volumes),
+            self.has_restored_dump.then(dump),
+            self.oom_warning(),
+        ]
+        .into_iter()
+        .flatten()
     }
 
     fn oom_warning(self) -> Option<String> {
@@ -57,19 +75,32 @@ impl Instance {
         let has_cgroup = class != RuntimeClass::Process;
         let volumes = self.volume_limits();
         let measurement = spawn_blocking(move || {
-            let space =
-                image.and_then(|image| image.size_bytes().and_then(|_| DiskSpace::of(&image.folder).ok()));
+            let image = image.filter(|image| image.size_bytes().is_some());
+            let space = image.as_ref().and_then(|image| DiskSpace::of(&image.folder).ok());
+            let has_holes = image.as_ref().is_some_and(|image| image.reallocate().is_err());
+            let faults = (image.is_some_and(|image| image.has_failed()), has_holes);
             let has_dump = volumes
                 .iter()
                 .any(|volume| volume.folder.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok());
-            (space, has_dump, cgroups.oom_kills(&instance, container_pid))
+            (space, faults, has_dump, cgroups.oom_kills(&instance, container_pid))
         });
-        let (space, has_restored_dump, oom_kills) = measurement.await.unwrap_or_default();
+        let (space, (has_read_only_volumes, lacks_reservation), has_restored_dump, oom_kills) =
+            measurement.await.unwrap_or_default();
         let repeats = space.is_some() || has_restored_dump || (has_cgroup && self.program.process.is_some());
         self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
         let has_full_volumes =
             space.is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT));
-        let shortages = Shortages { has_full_volumes, has_restored_dump, oom_kills };
+        let shortages = Shortages {
+            has_full_volumes,
+            has_read_only_volumes,
+            lacks_reservation,
+            has_restored_dump,
+            oom_kills,
+        };
+        if has_read_only_volumes && !lacks_reservation && self.program.process.is_some() {
+            let cause = "stopped, because an error of the host's disk has made its volumes read-only";
+            self.tasks.spawn(async { Event::Restart(cause.to_owned()) });
+        }
         let previous = std::mem::replace(&mut self.inputs.shortages, shortages);
         if let Some(warning) = shortages.oom_warning().filter(|_| oom_kills > previous.oom_kills) {
             self.append_output(format!("atoll: {warning}\n")).await;

@@ -31,7 +31,29 @@ pub(super) struct MountProgress {
 impl MountProgress {
     /// Waits until the volumes' data is on this host, or on its way. Returns whether it can be used.
     pub(super) async fn find(&self, say: &ProgressReporter) -> Result<bool, String> {
+        self.repair()
+            .await
+            .map_err(|cause| format!("its volumes are read-only, and can't be mounted again: {cause}"))?;
         self.provide(say, self.guard.latest_backup(&self.claim, false).await).await
+    }
+
+    /// Mounts an image again that an I/O error has made read-only, unless another instance has it.
+    async fn repair(&self) -> io::Result<()> {
+        let (volumes, set) = (Arc::clone(&self.volumes), self.claim.set.clone());
+        let image = volumes.image_of(&set);
+        if !tokio::task::spawn_blocking(move || image.has_failed()).await? {
+            return Ok(());
+        }
+        let lock = volumes.try_hold(&set);
+        if lock.is_none() && !self.is_held {
+            return Ok(());
+        }
+        volumes.sharing.recall(&set).await;
+        tokio::task::spawn_blocking(move || {
+            let _lock = lock;
+            volumes.remount(&set)
+        })
+        .await?
     }
 
     async fn provide(&self, say: &ProgressReporter, mut latest: LatestBackup) -> Result<bool, String> {

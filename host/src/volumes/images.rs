@@ -100,6 +100,12 @@ impl Volumes {
         })
     }
 
+    /// Mounts an image anew, which replays its journal as after a reboot. The caller must hold the set's lock.
+    pub(crate) fn remount(&self, set: &ObjectId) -> io::Result<()> {
+        let _alone = self.alone();
+        self.lock_images().and_then(|_lock| self.image_of(set).unmount()).and_then(|()| self.attach(set))
+    }
+
     /// Makes the empty folder of a set that is about to be restored or received. Without room for an image, it is a
     /// plain one: the data matters more than its limit, and its instance warns.
     pub(crate) fn create_empty(&self, set: &ObjectId, size_bytes: Option<u64>) -> io::Result<()> {

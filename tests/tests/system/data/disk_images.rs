@@ -137,6 +137,32 @@ fn a_sqlite_database_that_takes_most_of_its_volume_gets_a_snapshot() {
 }
 
 #[test]
+fn an_image_gets_its_space_back_after_a_trim_and_is_mounted_again_after_an_error() {
+    require!("basics", "root", "loop", "ext4");
+    let mut ledger = Ledger::start(&["cdg"], "size = '40MiB'");
+    let _guard = UnmountGuard(ledger.platform.data());
+    ledger.platform.set(HOSTS[0], "host", "hard_disk_limits", "true");
+    ledger.platform.restart(HOSTS[0], Signal::TERM);
+    wait_for("the app serves", TIMEOUT, || ledger.try_write());
+    let _converts = ledger.run(&["restart", "ledger"]).expect_code(0);
+    let folder = ledger.folder_on(HOSTS[0]);
+    let trim = std::process::Command::new("fstrim").arg("-v").arg(&folder).output().unwrap();
+    assert!(String::from_utf8_lossy(&trim.stdout).contains("MiB"), "{trim:?}");
+    wait_until("the image is whole", TIMEOUT, || {
+        folder.with_extension("img").metadata().unwrap().blocks() * 512 > 40 << 20
+    });
+
+    ledger.write();
+    // As in a power cut, only synced writes outlast the error.
+    fs::File::open(folder.join("data/db")).unwrap().sync_all().unwrap();
+    let device = rustix::fs::minor(folder.metadata().unwrap().dev());
+    fs::write(format!("/sys/fs/ext4/loop{device}/trigger_fs_error"), "test").unwrap();
+    assert_eq!(fs::write(folder.join("data/probe"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+    wait_until("the image is writable", TIMEOUT, || fs::write(folder.join("data/probe"), "").is_ok());
+    wait_for("the app has its data", TIMEOUT, || ledger.try_write());
+}
+
+#[test]
 fn a_failed_deploy_leaves_its_volume_the_larger_size() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
