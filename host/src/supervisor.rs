@@ -180,6 +180,8 @@ pub(crate) struct Supervisor {
     liveness: Liveness,
     /// Whether the program ended to sleep or to pause: its next start is no restart.
     rested: bool,
+    /// Whether the program has data that its end would discard, so that it must not sleep.
+    has_ephemeral_data: bool,
     /// The last start whose program was healthy, or is known not to be.
     judged: u32,
     reported: Option<View>,
@@ -210,6 +212,7 @@ impl Supervisor {
             hold: HoldTimes::default(),
             liveness: Liveness::default(),
             rested: false,
+            has_ephemeral_data: false,
             judged: 0,
             reported: None,
             done: false,
@@ -251,6 +254,11 @@ impl Supervisor {
     /// Sets how long requests are held. The service's limits can change while the instance runs.
     pub(crate) fn set_hold_times(&mut self, hold: HoldTimes) {
         self.hold = hold;
+    }
+
+    /// Keeps the program from sleeping, or lets it again.
+    pub(crate) fn set_has_ephemeral_data(&mut self, has_data: bool) {
+        self.has_ephemeral_data = has_data;
     }
 
     /// Sets how long a check may get no answer before the program is restarted.
@@ -499,7 +507,7 @@ impl Supervisor {
             // A program that starts slowly may have been without requests for long enough already.
             actions.push(Action::TellSidecar);
         }
-        if !self.policy.once && !self.sleep.needs_program(self.checks_pass()) {
+        if !self.policy.once && !self.sleep.needs_program(self.checks_pass() && !self.has_ephemeral_data) {
             if !std::mem::replace(&mut self.rested, true) {
                 // From now on, requests wait at the sidecar, whichever one that is.
                 actions.push(Action::TellSidecar);

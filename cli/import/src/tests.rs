@@ -373,6 +373,8 @@ memory = "1gb"
     let plain = done(text, Format::Fly, &[]).unwrap();
     assert!(has_note(&plain, 11, "separates programs") && !plain.manifest.contains("resources ="));
     assert!(has_note(&plain, 8, "$VOLUME_PG_DATA") && !plain.manifest.contains("path ="), "{plain:#?}");
+    let within = done(&text.replace("/data", "/workspace/data"), Format::Fly, &[]).unwrap();
+    assert!(within.manifest.contains("path = \"data\"") && !has_note(&within, 8, "$VOLUME"), "{within:#?}");
     let release = "app = 'a'\n[deploy]\nrelease_command = './x $PORT'\n[processes]\nweb = './web'\n";
     let without = done(release, Format::Fly, &[]).unwrap();
     assert!(has_note(&without, 5, "`$PORT` is not set before a release"), "{without:#?}");

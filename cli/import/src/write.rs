@@ -167,7 +167,7 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
                 if volume.is_read_only { "\nread_only = true" } else { "" }
             );
         }
-        if service.container.is_some() {
+        if !volume.path.is_empty() {
             let _ = writeln!(text, "path = {}", quoted(&volume.path));
         }
     }

@@ -51,6 +51,7 @@ impl Instance {
     /// `start_ms` is the time before the program's start. An adopted program keeps the one that was saved.
     pub(super) fn watch_data(&mut self, start_ms: u64) {
         self.inputs.data = DataWatch::default();
+        self.supervisor.set_has_ephemeral_data(false);
         // A folder of the host's own stays.
         let loses_files = self.has_image() || self.saved.spec.bundle.is_some();
         if loses_files && !self.saved.is_job && self.program.process.is_some() {
@@ -91,6 +92,8 @@ impl Instance {
     pub(super) async fn report_data(&mut self, data: EphemeralData) {
         self.append_output(format!("atoll: {}\n", data.warning())).await;
         self.inputs.data.found.push(data);
+        // COMPAT(3a0bc0ae): with `manifest = 1`, it sleeps nevertheless.
+        self.supervisor.set_has_ephemeral_data(self.saved.spec.network_identity);
         self.search_data();
         self.report().await;
     }

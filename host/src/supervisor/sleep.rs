@@ -40,12 +40,12 @@ impl Sleep {
         self.demand = demand;
     }
 
-    /// Whether the program has to run. The instance goes to sleep, or begins to wake, with this call. One that is not
-    /// healthy does not sleep: nobody would see its fault.
-    pub(super) fn needs_program(&mut self, is_healthy: bool) -> bool {
+    /// Whether the program has to run. The instance goes to sleep, or begins to wake, with this call. An unhealthy one
+    /// may not sleep, for example: nobody would see its fault.
+    pub(super) fn needs_program(&mut self, may_sleep: bool) -> bool {
         let is_over = !self.demand.wakes && self.demand.sleeps > self.woken;
         self.phase = match self.phase {
-            Phase::Awake if is_over && is_healthy => Phase::Asleep,
+            Phase::Awake if is_over && may_sleep => Phase::Asleep,
             Phase::Asleep if self.demand.wakes => Phase::Waking,
             same => same,
         };

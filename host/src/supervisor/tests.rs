@@ -504,6 +504,15 @@ fn an_instance_sleeps_when_its_sidecar_holds_requests_and_wakes_for_one() {
 }
 
 #[test]
+fn an_instance_with_data_outside_of_volumes_stays_awake() {
+    let mut world = World::healthy();
+    world.core.set_has_ephemeral_data(true);
+    world.demand(1, false);
+    assert_eq!(world.count(Action::Terminate(ProcessKind::Program)), 0);
+    assert_eq!(world.core.sleep().woken(), 1, "its sidecar passes requests on again");
+}
+
+#[test]
 fn a_request_that_comes_while_it_falls_asleep_is_served() {
     let mut world = World::healthy();
     // The host heard only the latter of two messages: the program was never stopped.

@@ -11,6 +11,10 @@ use std::ops::RangeInclusive;
 /// Folders that each container has.
 const TAKEN: [&str; 2] = ["/tmp", "/run/secrets"];
 
+/// Where buildpacks and the usual Dockerfiles put an app's files.
+const APP_FOLDERS: [&str; 6] =
+    ["/app/", "/workspace/", "/code/", "/rails/", "/usr/src/app/", "/var/www/html/"];
+
 /// Fits limits and volumes to whether the service is a container.
 pub(super) fn settle(service: &mut Service, deployed: Option<&DeployedApp>, notes: &mut Notes) {
     if service.container.is_none() && std::mem::take(&mut service.settings) != ContainerSettings::default() {
@@ -35,8 +39,13 @@ pub(super) fn settle(service: &mut Service, deployed: Option<&DeployedApp>, note
     name_volumes(&mut volumes, &service.name, deployed, notes);
     let mut paths = BTreeSet::from(TAKEN.map(str::to_owned));
     for volume in volumes {
-        let path = volume.path.trim_end_matches('/').to_owned();
-        if service.container.is_none() {
+        let mut path = volume.path.trim_end_matches('/').to_owned();
+        let in_app = APP_FOLDERS.iter().find_map(|folder| path.strip_prefix(folder)).map(str::to_owned);
+        let in_app = in_app.filter(|relative| Folder::path_fault_for(relative, false).is_none());
+        if let Some(relative) = in_app.filter(|_| service.container.is_none()) {
+            path = relative;
+        } else if service.container.is_none() {
+            path.clear();
             let variable = format!("VOLUME_{}", volume.name.to_uppercase().replace('-', "_"));
             let what =
                 format!("the program gets the path of this volume in ${variable}, not at a place of its own");
