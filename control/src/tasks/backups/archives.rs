@@ -7,9 +7,10 @@ use crate::apps::volumes::{is_lost, users};
 use crate::state::store::objects::{Backups, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use crate::state::world::InstanceState;
-use atoll_model::ObjectId;
+use atoll_model::{NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_wire::node::{ArchiveAnswer, ArchiveLog};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// The growth after which an archive's size is stored. Each change of the store wakes control's other loops.
 const NOTABLE_BYTES: u64 = 16 << 20;
 
-/// What control remembers between the passes for one set of volumes.
+/// The state of the archive of one set of volumes between its passes. A new leader starts without it.
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
     is_running: bool,
@@ -68,6 +69,7 @@ impl BackupLoop {
     /// Runs until the drain starts.
     pub(crate) async fn archive_logs(self, drain: Drain) {
         let (mut all, mut passes) = (BTreeMap::<ObjectId, Progress>::new(), JoinSet::new());
+        let mut hosts = BTreeMap::<NodeName, FairSemaphore>::new();
         let mut ticks = tokio::time::interval(INTERVAL / 5);
         loop {
             tokio::select! {
@@ -82,20 +84,25 @@ impl BackupLoop {
             all.extend(
                 sets.iter().map(|(set, _)| (set.id.clone(), earlier.remove(&set.id).unwrap_or_default())),
             );
-            // Running passes are counted first, and then the longest wait has its turn.
-            sets.sort_by_key(|(set, _)| (!all[&set.id].is_running, all[&set.id].due_ms));
-            let mut counts = BTreeMap::<_, usize>::new();
+            // The longest wait has the first turn.
+            sets.sort_by_key(|(set, _)| all[&set.id].due_ms);
+            hosts.retain(|host, _| sets.iter().any(|(set, _)| set.host == *host));
             for (set, path) in sets {
-                let (count, progress) =
-                    (counts.entry(set.host.clone()).or_default(), all.entry(set.id.clone()).or_default());
+                let progress = all.entry(set.id.clone()).or_default();
                 let is_early =
                     (1..=INTERVAL.as_millis() as u64).contains(&progress.due_ms.saturating_sub(now_ms));
-                if !progress.is_running && !is_early && *count < HOST_PASSES_MAX {
-                    progress.due_ms = now_ms + (INTERVAL - INTERVAL / 10).as_millis() as u64;
-                    passes.spawn(self.clone().pass(set, path, *progress));
-                    progress.is_running = true;
+                if progress.is_running || is_early {
+                    continue;
                 }
-                *count += usize::from(progress.is_running);
+                progress.due_ms = now_ms + (INTERVAL - INTERVAL / 10).as_millis() as u64;
+                let new_pool = || FairSemaphore::new("log-archive-passes", HOST_PASSES_MAX);
+                let pool = hosts.entry(set.host.clone()).or_insert_with(new_pool).clone();
+                let (org, pass) = (set.cluster.org.clone(), self.clone().pass(set, path, *progress));
+                passes.spawn(async move {
+                    let _permit = pool.acquire(org.as_str()).await;
+                    pass.await
+                });
+                progress.is_running = true;
             }
         }
     }
@@ -214,7 +221,7 @@ impl BackupLoop {
     }
 }
 
-/// What a pass changes in the store.
+/// The changes of a pass to the stored [`Backups`].
 struct Update {
     failure: Option<String>,
     added_bytes: u64,
