@@ -123,7 +123,8 @@ fn inputs(
         return Err(wrong(format!("the context `{}` is no folder", build.context)));
     }
     let Some(text) = build.dockerfile() else { return Ok((context, None)) };
-    std::fs::write(&file, text)
+    let site_stage = manifest.sites.get(service).map(|folder| Build::site_stage(folder));
+    std::fs::write(&file, text + &site_stage.unwrap_or_default())
         .map_err(|error| failure::io(format!("cannot write {}", file.display()), &error))?;
     Ok((context, Some(file)))
 }

@@ -44,6 +44,13 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         return Err(Failure::usage(what).fix("add it, or deploy without --build"));
     }
     narrow(&mut manifest, service.as_ref());
+    if let Some(name) =
+        manifest.builds.keys().find(|name| args.local_build && manifest.sites.contains_key(*name))
+    {
+        let what = format!("--local-build makes images, and {name} is a static site");
+        return Err(Failure::usage(what)
+            .fix("deploy without --local-build, or build it yourself and remove its `build`"));
+    }
     if let Some(name) = manifest.builds.iter().find(|(_, build)| args.local_build && !build.makes_image()) {
         let what =
             format!("--local-build makes images, and the build of {} runs in a host's sandbox", name.0);

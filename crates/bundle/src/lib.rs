@@ -44,7 +44,7 @@ pub use path::{PATH_BYTES_MAX, PathFault};
 pub use relocation::{RUNTIME_FOLDER, RelocationError, pack_relocatable, relocate};
 #[cfg(target_os = "linux")]
 pub use remove::remove_tree;
-pub use source::{SourceRules, ignored_by_git, pack_source};
+pub use source::{NotablePaths, SourceRules, ignored_by_git, pack_source};
 #[cfg(unix)]
 pub use sparse::write_sparse_at;
 #[cfg(target_os = "linux")]

@@ -19,6 +19,8 @@ pub struct SourceRules {
     pub tracked: Vec<String>,
     /// Whether a committed `.env` is packed.
     pub takes_dotenv: bool,
+    /// Whether what git ignores is packed, as it is in Docker's context.
+    pub takes_ignored: bool,
     /// Whether the build installs dependencies, so that `node_modules` stays out.
     pub installs: bool,
     /// The manifest, if it stays out, so that a change of a run-time setting builds nothing.
@@ -27,9 +29,18 @@ pub struct SourceRules {
     pub dockerfile: Option<PathBuf>,
 }
 
+/// The paths of a source that its owner may expect in it, or not.
+#[derive(Debug, Default)]
+pub struct NotablePaths {
+    /// The files and folders that a `.gitignore` matches, and no other ignore file.
+    pub ignored: Vec<String>,
+    /// The `.env` files that are left out.
+    pub dotenv_files: Vec<String>,
+}
+
 /// Packs a canonical `context` as the folder [`SOURCE_FOLDER`]. Links that lead out of it or nowhere are left out, and
-/// named in [`PackedBundle::passed`]. Also returns the files and folders that only a `.gitignore` has left out.
-pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<(PackedBundle, Vec<String>), PackError> {
+/// named in [`PackedBundle::passed`].
+pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<(PackedBundle, NotablePaths), PackError> {
     let mut filter = SourceFilter::new(context, rules)?;
     let mut found = find(context, &mut |path, facts| filter.keeps(path, facts.is_dir()))?;
     let packed: HashSet<String> = found
@@ -59,7 +70,7 @@ pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<(PackedBundle,
     }
     let mut bundle = found.into_bundle(context)?;
     bundle.passed.extend(strays.iter().map(|link| link.path().to_owned()));
-    Ok((bundle, filter.ignored))
+    Ok((bundle, filter.notable))
 }
 
 /// Selects the files in a canonical `context` that git ignores, unless `.atollignore` takes them in.
@@ -95,8 +106,7 @@ struct SourceFilter<'a> {
     tracked: HashSet<&'a str>,
     /// Folders that git ignores, and that are entered for their tracked files.
     entered: HashSet<PathBuf>,
-    /// What only git ignores.
-    ignored: Vec<String>,
+    notable: NotablePaths,
 }
 
 impl<'a> SourceFilter<'a> {
@@ -130,7 +140,7 @@ impl<'a> SourceFilter<'a> {
             git: HashMap::new(),
             tracked,
             entered: HashSet::new(),
-            ignored: Vec::new(),
+            notable: NotablePaths::default(),
         };
         let in_repository =
             |folder: &&Path| rules.git_root.as_ref().is_some_and(|root| folder.starts_with(root));
@@ -170,6 +180,9 @@ impl<'a> SourceFilter<'a> {
                 self.docker_keeps(path, &place, is_folder) && self.git_keeps(path, &place, is_folder)
             }
         };
+        if !is_kept && !is_folder && name == ".env" {
+            self.notable.dotenv_files.push(path.to_owned());
+        }
         if is_kept && is_folder && self.rules.git_root.is_some() {
             self.enter(&place)?;
         }
@@ -200,9 +213,9 @@ impl<'a> SourceFilter<'a> {
             self.entered.insert(place.to_owned());
         }
         if is_ignored && !is_tracked {
-            self.ignored.push(path.to_owned());
+            self.notable.ignored.push(path.to_owned());
         }
-        !is_ignored || is_tracked
+        !is_ignored || is_tracked || self.rules.takes_ignored
     }
 }
 
@@ -260,7 +273,7 @@ mod tests {
             installs: true,
             ..SourceRules::default()
         };
-        let (bundle, ignored) = pack_source(&top.join("app"), &rules).unwrap();
+        let (bundle, NotablePaths { ignored, .. }) = pack_source(&top.join("app"), &rules).unwrap();
         assert!(
             ignored.iter().all(|path| bundle
                 .list
@@ -287,6 +300,31 @@ mod tests {
             packed(&[(".gitignore", "dist/*"), (".atollignore", "!dist/\nlib")], &[]),
             "a.md dist/x dist/y"
         );
+    }
+
+    #[test]
+    fn the_context_of_a_dockerfile_has_what_git_ignores_but_no_dotenv() {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path().canonicalize().unwrap();
+        fs::create_dir(top.join("dist")).unwrap();
+        for (path, text) in [
+            (".gitignore", "dist\n*.log\n.env"),
+            (".dockerignore", "*.log\n.*ignore"),
+            ("dist/x", ""),
+            ("a.log", ""),
+            (".env", ""),
+        ] {
+            fs::write(top.join(path), text).unwrap();
+        }
+        let rules = SourceRules {
+            git_root: Some(top.clone()),
+            takes_ignored: true,
+            takes_dotenv: true,
+            ..SourceRules::default()
+        };
+        let (bundle, NotablePaths { ignored, dotenv_files }) = pack_source(&top, &rules).unwrap();
+        assert_eq!(Vec::from_iter(bundle.list.entries().iter().map(Entry::path)), ["source/dist/x"]);
+        assert_eq!([ignored, dotenv_files], [["dist"], [".env"]]);
     }
 
     #[test]

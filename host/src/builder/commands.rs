@@ -36,7 +36,7 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<PackedBundle, Ste
     // Only compilers read the headers, which are most of Node's files.
     remove_tree(&work.join(RUNTIME_FOLDER).join("include"))?;
     match &recipe.site {
-        Some(folder) => pack_site(work, folder),
+        Some(folder) => step::pack_site(work, folder),
         None => Ok(pack_relocatable(work, &task.cache)?),
     }
 }
@@ -77,21 +77,4 @@ fn install_or_restore(
     copy(shell.work, &unfinished)?;
     mark_used(&unfinished)?;
     Ok(fs::rename(unfinished, snapshot)?)
-}
-
-/// Packs only the site's folder, under its path.
-fn pack_site(work: &Path, folder: &str) -> Result<PackedBundle, StepError> {
-    if !work.join(folder).is_dir() {
-        return Err(StepError::NoSite(folder.to_owned()));
-    }
-    let mut belongs = |path: &str, facts: &fs::Metadata| {
-        let is_hidden = path.starts_with('.') && !path.starts_with(".well-known");
-        Ok(match folder {
-            "." => !is_hidden && !path.ends_with("node_modules"),
-            _ => {
-                Path::new(path).starts_with(folder) || (facts.is_dir() && Path::new(folder).starts_with(path))
-            }
-        })
-    };
-    Ok(pack_filtered(work, &mut belongs)?)
 }

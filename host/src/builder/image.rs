@@ -22,7 +22,7 @@ const CA_FILE: &str = "/run/atoll-ca.pem";
 const CA_VARIABLES: [&str; 5] =
     ["SSL_CERT_FILE", "PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
 
-/// Writes the layout into `work`, which does not exist yet. Also returns the image's health check, which a layout loses.
+/// Writes the layout, or a static site's files, into `work`, which does not exist yet. Also returns the image's health check, which a layout loses.
 pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Option<Check>), StepError> {
     let program = BuildProgram::find().ok_or_else(|| io::Error::other("podman is no longer installed"))?;
     prepare(task, program)?;
@@ -39,8 +39,13 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
         system_tools::copy_to(&folder)?;
         build.arg(format!("--build-context={SYSTEM_TOOLS}={}", folder.display()));
     }
+    let site = task.order.recipe.site.as_deref();
+    build.args(site.map(|_| format!("--output={}", work.display())));
     build.arg("--iidfile").arg(&id_file).arg("--file").arg(dockerfile);
     step::run("the Dockerfile's last step", build.arg(task.source.join(SOURCE_FOLDER)))?;
+    if let Some(folder) = site {
+        return Ok((step::pack_site(work, folder)?, None));
+    }
     let id = fs::read_to_string(id_file)?;
     let id = id.trim().trim_start_matches("sha256:");
     let healthcheck = program.healthcheck(task, id)?;

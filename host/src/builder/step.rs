@@ -1,6 +1,6 @@
 //! Runs the steps of a build, and says why one has failed.
 
-use atoll_bundle::{PackError, remove_tree};
+use atoll_bundle::{PackError, PackedBundle, pack_filtered, remove_tree};
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -75,4 +75,21 @@ pub(super) fn remove_oldest(folder: &Path, kept: usize) -> io::Result<()> {
     let mut all = fs::read_dir(folder)?.map(used).collect::<io::Result<Vec<_>>>()?;
     all.sort_unstable();
     all.iter().rev().skip(kept).try_for_each(|(_, path)| remove_tree(path))
+}
+
+/// Packs only the site's folder, under its path.
+pub(super) fn pack_site(work: &Path, folder: &str) -> Result<PackedBundle, StepError> {
+    if !work.join(folder).is_dir() {
+        return Err(StepError::NoSite(folder.to_owned()));
+    }
+    let mut belongs = |path: &str, facts: &fs::Metadata| {
+        let is_hidden = path.starts_with('.') && !path.starts_with(".well-known");
+        Ok(match folder {
+            "." => !is_hidden && !path.ends_with("node_modules"),
+            _ => {
+                Path::new(path).starts_with(folder) || (facts.is_dir() && Path::new(folder).starts_with(path))
+            }
+        })
+    };
+    Ok(pack_filtered(work, &mut belongs)?)
 }

@@ -95,17 +95,18 @@ async fn build_one(
         view = send(api, app, &BuildRequest { dry_run: false, ..request }, options).await?;
     }
     let why = out::harmless(&view.unsupported);
+    let has_local_form = build.makes_image() && !manifest.sites.contains_key(service);
     match (view.result, view.job) {
         (Some(result), _) => {
             out::note(&format!("{service}  this source has been built; `--rebuild` builds it again"));
             Ok(Some(result))
         }
         (None, Some(job)) => follow(api, app, service, &out::harmless(&job)).await.map(Some),
-        (None, None) if build.makes_image() && options.no_local_build && options.dry_run => {
+        (None, None) if has_local_form && options.no_local_build && options.dry_run => {
             Err(Failure::failed(format!("service {service} would be built on this machine, since {why}"))
                 .fix("run `atoll plan` in a terminal"))
         }
-        (None, None) if build.makes_image() && !options.is_pushed && !options.no_local_build => {
+        (None, None) if has_local_form && !options.is_pushed && !options.no_local_build => {
             out::note(&format!("{service}  is built on this machine, since {why}"));
             Ok(None)
         }

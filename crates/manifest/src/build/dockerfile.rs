@@ -31,6 +31,12 @@ impl Build {
         Some(lines.join("\n") + "\n")
     }
 
+    /// The last stage for a static site, which has only the site's folder.
+    #[must_use]
+    pub fn site_stage(folder: &str) -> String {
+        format!("FROM scratch\nCOPY --from=0 [\"{APP_FOLDER}/{folder}\", \"/{folder}\"]\n")
+    }
+
     fn run_instruction(&self, script: &str) -> String {
         let caches = CACHES.iter().map(|folder| format!("--mount=type=cache,target={folder}"));
         let secrets = self.secrets.keys().map(|name| format!("--mount=type=secret,id={name}"));

@@ -2,6 +2,7 @@
 
 use crate::error::Problems;
 use crate::section::Section;
+use atoll_model::build::is_inside;
 use atoll_model::container::FileMount;
 use atoll_model::site::StaticSite;
 use atoll_model::{Protocol, ServiceSpec};
@@ -22,6 +23,9 @@ pub(crate) fn read_folder(service: &Section<'_, '_>, problems: &mut Problems<'_>
     if FileMount::source_fault(folder).is_some() {
         let what =
             "expected a folder below the manifest's, such as \"dist\", or \".\" for that folder itself";
+        problems.add(at, &service.path_of("static"), what);
+    } else if crate::build::has_base_image(service) && !is_inside(folder) {
+        let what = "with `build.image`, expected the folder that the build writes, such as \"dist\"";
         problems.add(at, &service.path_of("static"), what);
     }
     Some(folder.to_owned())
@@ -45,8 +49,9 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Se
             "`static` says that the edges serve its files, and it has no instances",
         );
     }
-    if let Some(at) = service.span_of("build").filter(|_| crate::build::makes_image(service)) {
-        let what = "a static site is built in the sandbox: give `install` or `command`, and no `image`";
+    let has_dockerfile = crate::build::makes_image(service) && !crate::build::has_base_image(service);
+    if let Some(at) = service.span_of("build").filter(|_| has_dockerfile) {
+        let what = "a static site is built by commands, not by a Dockerfile: give `install` or `command`";
         problems.add(at, &service.path_of("build"), what);
     }
     let [public, primary, spa] = ["public", "primary", "spa"]

@@ -332,6 +332,17 @@ fn image_layers_follow_their_sources_and_stay_with_their_app() {
     assert!(!other.stderr.contains("Using cache"), "apps share no layers: {other:?}");
     assert_eq!(app.platform.curl(&app.platform.edges()[0], "other", "/page").run().body, b"5\n");
 
+    // The second build's last stage comes from the cache.
+    for unused in ["one", "two"] {
+        let build = format!(
+            "image = 'python:3.13-slim'\ncommand = 'mkdir -p out/www; pwd > out/www/page; : {unused}'"
+        );
+        let head = "manifest = 2\napp = 'site'\n[service.web]\npublic = true\nstatic = 'out/www'";
+        app.write("atoll.toml", &format!("{head}\n[service.web.build]\n{build}"));
+        let _deployed = app.run(&["deploy"]).expect_code(0);
+        assert_eq!(app.platform.curl(&app.platform.edges()[0], "site", "/page").run().body, b"/app\n");
+    }
+
     let server = r#"CMD ["python3", "-m", "http.server", "8080"]"#;
     app.write(
         "Dockerfile",

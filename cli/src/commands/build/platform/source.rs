@@ -7,7 +7,7 @@ use crate::out;
 use atoll_bundle::{PackedBundle, SourceRules, pack_source};
 use atoll_manifest::{Build, Manifest};
 use atoll_model::ServiceName;
-use atoll_model::build::{BuildRecipe, SOURCE_FOLDER};
+use atoll_model::build::BuildRecipe;
 use std::path::{Component, Path};
 
 /// Maximum files that a warning names.
@@ -38,16 +38,18 @@ pub(super) async fn pack(
     let own_file =
         Path::new(&manifest.file).file_name().filter(|_| manifest.version > 1 && build.has_commands());
     let own_file = own_file.map(|name| manifest.folder.join(name));
-    let (folder, has_dotenv) = (context.clone(), context.join(".env").is_file());
+    // COMPAT(3a0bc0ae): with `manifest = 1`, git's rules also apply to a Dockerfile.
+    let takes_ignored = manifest.version > 1 && !build.has_commands() && recipe.site.is_none();
+    let folder = context.clone();
     let packed = tokio::task::spawn_blocking(move || {
         let of_git = if is_pushed { SourceRules::default() } else { checkout::rules(&top, &context) };
         pack_source(
             &context,
-            &SourceRules { takes_dotenv, installs, dockerfile, manifest: own_file, ..of_git },
+            &SourceRules { takes_dotenv, takes_ignored, installs, dockerfile, manifest: own_file, ..of_git },
         )
     });
     let packed = packed.await.map_err(|error| Failure::failed(format!("cannot pack the source: {error}")))?;
-    let (packed, ignored) = packed.map_err(|error| {
+    let (packed, notable) = packed.map_err(|error| {
         Failure::usage(out::harmless(&fault(manifest, service, error.to_string()).to_string()))
     })?;
     let can_relink = build.has_commands() && build.image.is_none() && recipe.site.is_none();
@@ -63,26 +65,28 @@ pub(super) async fn pack(
         let own = recipe.command.iter().map(|command| format!("(\n{command}\n)"));
         recipe.command = Some(Vec::from_iter(own.chain(steps)).join("\n"));
     }
-    let note = |paths: &[&str], why: &str| {
+    let note = |verb: &str, paths: &[&str], why: &str| {
         let Some(names) = paths.chunks(NAMED_MAX).next() else { return };
         let more = paths.len() - names.len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        out::note(&out::harmless(&format!("{service}  left out {}{more}: {why}", names.join(", "))));
+        out::note(&out::harmless(&format!("{service}  {verb} {}{more}: {why}", names.join(", "))));
     };
     note(
+        "left out",
         &omitted,
         "sockets, pipes and links to files that are not uploaded. If the app needs such a link, let its build make it",
     );
-    if !build.has_commands() {
+    let ignored = Vec::from_iter(notable.ignored.iter().map(String::as_str));
+    if takes_ignored {
+        let why =
+            "git ignores these, but Docker does not. Add those that the image must not have to .dockerignore";
+        note("uploads", &ignored, why);
+    } else if !build.has_commands() {
         let why = "git ignores these, although Docker would copy them. Add `!PATH` to .atollignore for each that the image needs";
-        note(&Vec::from_iter(ignored.iter().map(String::as_str)), why);
+        note("left out", &ignored, why);
     }
-    let dotenv = format!("{SOURCE_FOLDER}/.env");
-    if has_dotenv && packed.list.entries().iter().all(|entry| entry.path() != dotenv) {
-        out::note(&format!(
-            "{service}  left out .env: give a build its variables in `build.args`, or upload the file with `!.env` in .atollignore"
-        ));
-    }
+    let why = "give a build its variables in `build.args`, or upload the file with `!.env` in .atollignore";
+    note("left out", &Vec::from_iter(notable.dotenv_files.iter().map(String::as_str)), why);
     Ok((packed, recipe, scratch))
 }
 
