@@ -25,6 +25,11 @@ APPS = {
         "app.py": 'from flask import Flask\napp = Flask(__name__)\napp.get("/")(lambda: "@text@")\n',
     },
 }
+# Naming a runtime among the packages makes the platform provide it, whatever this machine has.
+APPS["express-provided"] = APPS["express"] | {
+    "atoll.toml": 'manifest = 2\napp = "express-provided"\nregions.fra.min = 1\n[service.web]\nrun = ["node", "app.js"]\npublic = true\n'
+    'build = { packages = ["nodejs=22"], install = "npm install", install_files = ["package.json"] }\n',
+}
 
 
 def live_s(app: pathlib.Path, command: list[str], platform: Platform, curl: list[str]) -> float:
@@ -47,7 +52,7 @@ def main() -> None:
             app, host = platform.folder / name, f"{name}.localhost:{port}"
             app.mkdir()
             curl = ["curl", "-sSk", "--resolve", f"{host}:{address}", f"https://{host}/"]
-            first = live_s(app, ["launch", "--yes"], platform, curl)
+            first = live_s(app, ["deploy"] if "atoll.toml" in APPS[name] else ["launch", "--yes"], platform, curl)
             times = [live_s(app, ["deploy"], platform, curl) for _ in range(ROUNDS)]
             print(f"{name}: the launch {first:.1f} s, a one-line change {statistics.median(times):.1f} s "
                   f"({min(times):.1f} to {max(times):.1f})", flush=True)

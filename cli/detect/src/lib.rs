@@ -135,7 +135,7 @@ fn of_language(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> 
     // The sort is stable: the order of the providers decides among equals.
     found.sort_by_key(|program| (!procfile.runs_language_of(program), !program.starts()));
     let program = found.into_iter().next().unwrap_or_else(|| Program::new("a program"));
-    // Sites are always built in the sandbox.
+    // The sandbox builds a site without pulling an image.
     let has_instances = program.site.is_none() || procfile.has_processes();
     let program =
         if engine == ContainerEngine::Present && has_instances { program.in_container() } else { program };

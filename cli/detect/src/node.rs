@@ -11,12 +11,16 @@ use package::Package;
 
 const MAIN_FILES: &[&str] =
     &["server.js", "index.js", "app.js", "server.mjs", "index.mjs", "src/index.js", "src/server.js"];
+/// The adapter of a new SvelteKit project. From 3.3, it installs the one for Node if `GCP_BUILDPACKS` is set.
+const ADAPTER_AUTO: &str = "@sveltejs/adapter-auto";
+const ADAPTER_CHECK: &str = "test -f build/index.js || { echo 'SvelteKit has built no server: use @sveltejs/adapter-node' >&2; exit 1; }";
 /// Frameworks whose build makes a server: the package that tells, the name, and the command.
 const SERVERS: &[(&str, &str, &[&str])] = &[
     ("next", "Next.js", &["next", "start"]),
     ("nuxt", "Nuxt", &["node", ".output/server/index.mjs"]),
     ("@astrojs/node", "Astro", &["node", "dist/server/entry.mjs"]),
     ("@sveltejs/adapter-node", "SvelteKit", &["node", "build/index.js"]),
+    (ADAPTER_AUTO, "SvelteKit", &["node", "build/index.js"]),
     ("@nestjs/core", "NestJS", &["node", "dist/main.js"]),
     ("nitro", "Nitro", &["node", ".output/server/index.mjs"]),
 ];
@@ -80,7 +84,9 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     if config(folder, "next").is_some_and(exports) || is_single_page_router(folder) || is_only_root {
         return None;
     }
-    let framework = SERVERS.iter().find(|(name, ..)| package.uses(name));
+    let framework = SERVERS
+        .iter()
+        .find(|(name, ..)| package.uses(name) && (*name != ADAPTER_AUTO || has_adapter_auto(folder)));
     let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
     let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
@@ -104,7 +110,17 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
         ["src/main.ts", "src/index.ts", "src/server.ts"].iter().find_map(|name| folder.read(name))
     });
     program.port = port::of_command(&program.run).or_else(|| port::of_source(&code?));
-    Some(with_services(folder, &package, program))
+    let mut program = with_services(folder, &package, program);
+    if has_adapter_auto(folder) {
+        program.build_mut().args.insert("GCP_BUILDPACKS".to_owned(), "true".to_owned());
+        program = program.build_step(&package.in_folder(&format!("{{ {ADAPTER_CHECK}; }}")));
+    }
+    Some(program)
+}
+
+/// Projects keep the package after they have chosen another adapter, so only their configuration tells.
+fn has_adapter_auto(folder: &Folder<'_>) -> bool {
+    ["svelte", "vite"].iter().any(|tool| config(folder, tool).is_some_and(|code| code.contains(ADAPTER_AUTO)))
 }
 
 /// A site that a build makes, such as with Vite.
@@ -139,6 +155,7 @@ pub(crate) fn lacks_adapter(folder: &Folder<'_>) -> bool {
         package.uses("@sveltejs/kit")
             && !package.uses("@sveltejs/adapter-node")
             && !package.uses("@sveltejs/adapter-static")
+            && !has_adapter_auto(folder)
     })
 }
 
@@ -228,7 +245,18 @@ mod tests {
         let prisma = package(
             r#"{"scripts":{"start":"A=b nodemon a.js"},"dependencies":{"prisma":"6","express-session":"1"}}"#,
         );
+        let svelte = package(
+            r#"{"scripts":{"build":"vite build"},"devDependencies":{"vite":"7","@sveltejs/kit":"2","@sveltejs/adapter-auto":"6","@sveltejs/adapter-static":"3"}}"#,
+        );
         check(&[
+            (
+                &[svelte, ("svelte.config.js", "import adapter from '@sveltejs/adapter-auto'")],
+                &[r#"["node", "build/index.js"]"#, "GCP_BUILDPACKS", "has built no server"],
+            ),
+            (
+                &[svelte, ("svelte.config.js", "import adapter from '@sveltejs/adapter-static'")],
+                &["static = \"build\""],
+            ),
             (
                 &[package("{}"), ("index.js", "app.listen(3000)")],
                 &[r#"["node", "index.js"]"#, "port = 3000", "files ="],

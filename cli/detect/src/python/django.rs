@@ -12,6 +12,12 @@ use atoll_model::variable::secret_of_variable;
 use std::collections::BTreeSet;
 
 const MODULE: &str = "atoll_settings";
+/// Apps that projects list among their tools for development, and often install in all settings: the module and its package.
+const DEVELOPMENT_APPS: &[(&str, &str)] = &[
+    ("debug_toolbar", "django-debug-toolbar"),
+    ("django_browser_reload", "django-browser-reload"),
+    ("django_extensions", "django-extensions"),
+];
 
 /// Finds the project in this folder, or in one below it whose packages are listed here.
 pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
@@ -36,6 +42,9 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
     let code = settings_code(folder, &settings);
     for name in ["django", "gunicorn", "whitenoise"] {
         packages.require(name);
+    }
+    for (_, package) in DEVELOPMENT_APPS.iter().filter(|(module, _)| code.contains(module)) {
+        packages.require(package);
     }
     let secret = variables_ending(&code, "SECRET_KEY").next().unwrap_or("DJANGO_SECRET_KEY");
     let mut program = Program::new("Django").run(&gunicorn(&format!("{package}.wsgi")));
@@ -159,6 +168,10 @@ mod tests {
         let base =
             ("shop/settings/base.py", "K = os.environ.get(\n  'SECRET_KEY')\nH = env.list('ALLOWED_HOSTS')");
         check(&[
+            (
+                &[manage, wsgi, ("shop/settings.py", "INSTALLED_APPS = ['debug_toolbar']")],
+                &["whitenoise django-debug-toolbar"],
+            ),
             (
                 &[manage, wsgi, plain, ("requirements.txt", "Django")],
                 &[
