@@ -37,6 +37,7 @@ pub(crate) mod plan;
 pub(crate) mod preview;
 pub(crate) mod previous_secrets;
 pub(crate) mod purges;
+pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod rebalance;
 mod record_size;

@@ -53,7 +53,7 @@ pub(crate) struct DeployArgs {
     /// Confirm that the deploy removes N services; needed if it removes many at once
     #[arg(long, value_name = "N")]
     pub confirm: Option<usize>,
-    /// Confirm that a service goes on without the data in its volumes, as after a change of its region or name
+    /// Confirm that a service goes on without the data in its volumes, as after a change of its region or name, or while their host is lost
     #[arg(long, conflicts_with = "cancel")]
     pub leave_data: bool,
     /// Deploy a copy beside the app, as APP-NAME, with a host name and secrets of its own

@@ -87,7 +87,7 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
             out::note(&format!("an instance of {} is still moving", out::harmless(cluster)))
         }
         (None, 0) => out::note(
-            "nothing to move; services stay if they have volumes or the strategy `immediate`, or are changing or unhealthy",
+            "nothing to move; services stay if they have data, a `restart` policy or the strategy `immediate`, or are changing or unhealthy",
         ),
         (None, _) if args.dry_run => {}
         (None, count) => out::note(&format!("done: {count} moved; `atoll nodes capacity` shows the result")),
@@ -99,24 +99,48 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
 }
 
 async fn move_all(api: &Api) -> Outcome<RebalancePlan> {
-    let mut all = RebalancePlan::default();
+    let (mut all, mut round) = (RebalancePlan::default(), RebalancePlan::default());
     for _ in 0..ROUNDS_MAX {
-        if next_round(api).await?.moves.is_empty() {
+        let next = next_round(api, &round).await?;
+        if let Some(InstanceMove { cluster, from, .. }) =
+            round.moves.iter().find(|one| !has_left(one, &round, &next))
+        {
+            let what = format!(
+                "an instance of {cluster} has stayed on {from}: its move was cancelled, or its new host has failed"
+            );
+            return Err(Failure::failed(out::harmless(&what))
+                .fix("`atoll nodes capacity` shows the hosts; run the command again to go on"));
+        }
+        all.moves.append(&mut round.moves);
+        if next.moves.is_empty() {
             return Ok(all);
         }
-        let round: RebalancePlan = decode(&api.change(Method::POST, PATH, None).await?)?;
+        round = decode(&api.change(Method::POST, PATH, None).await?)?;
         note_moves("moving", &round);
-        all.moves.extend(round.moves);
     }
     Err(Failure::failed(format!("the hosts are not even after {} moves", all.moves.len()))
         .fix("run the command again"))
 }
 
+/// Whether the former host of a moved instance has one fewer of its service. A replacement may be on the same host.
+fn has_left(
+    InstanceMove { cluster, from, .. }: &InstanceMove,
+    before: &RebalancePlan,
+    after: &RebalancePlan,
+) -> bool {
+    let count = |plan: &RebalancePlan| {
+        plan.instances.iter().filter(|one| one.cluster == *cluster && one.host == *from).count()
+    };
+    count(after) < count(before)
+}
+
 /// Waits until the instances of the previous round are replaced.
-async fn next_round(api: &Api) -> Outcome<RebalancePlan> {
+async fn next_round(api: &Api, previous: &RebalancePlan) -> Outcome<RebalancePlan> {
+    let services = Vec::from_iter(previous.moves.iter().map(|one| one.cluster.as_str())).join(",");
+    let path = format!("{PATH}{}", crate::api::query(&[("services", Some(services))]));
     let (start, mut next_note) = (Instant::now(), NOTE_INTERVAL);
     loop {
-        let plan: RebalancePlan = api.get_as(PATH).await?;
+        let plan: RebalancePlan = api.get_as(&path).await?;
         let Some(cluster) = plan.pending.first() else { return Ok(plan) };
         if start.elapsed() > ROUND_TIMEOUT {
             api.change(Method::DELETE, PATH, None).await?;

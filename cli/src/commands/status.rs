@@ -87,6 +87,7 @@ fn show(app: &str, mut response: Value) -> Outcome {
     );
     warnings.iter().for_each(|line| out::note(line));
     super::warnings::note_warnings(&status.missing_volumes);
+    super::warnings::note_warnings(&status.quorum_warnings);
     if status.lacks_bucket {
         out::note(
             "warning: the platform has no bucket, so this app's backups are lost if control's servers are",

@@ -41,15 +41,16 @@ pub(super) async fn note_before_deploy(api: &Api, app: &str, service: Option<&st
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.missing_volumes);
     note_lost_hosts(&status);
-    let clusters = next
-        .iter()
-        .filter(|(name, spec)| service.is_none_or(|one| one == name.as_str()) && !spec.volumes.is_empty());
-    note_warnings(&Vec::from_iter(
-        clusters.filter_map(|(name, _)| quorum_risk(&status.instances, name.as_str())),
-    ));
+    note_warnings(&status.quorum_warnings);
     let losses = Vec::from_iter(data_losses(&status, service, next));
     note_warnings(&losses);
     !losses.is_empty()
+}
+
+/// Warns before an instance with volumes is stopped while its cluster lacks a member.
+pub(super) async fn note_quorum(api: &Api, app: &str) {
+    let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
+    note_warnings(&status.quorum_warnings);
 }
 
 /// Fails if replacing an app's instances would discard data. `command` is the one that accepts that.
@@ -100,20 +101,6 @@ fn note_lost_hosts(status: &AppStatus) {
             out::harmless(service)
         ));
     }
-}
-
-/// A deploy does not wait for a member of a cluster whose host is lost, so it stops a second one.
-fn quorum_risk(instances: &[InstanceView], service: &str) -> Option<String> {
-    let count = |state| instances.iter().filter(|one| one.service == service && one.state == state).count();
-    let (lost, healthy) = (count(InstanceState::Unknown), count(InstanceState::Healthy));
-    (lost > 0 && healthy > 1).then(|| {
-        format!(
-            "if this deploy replaces `{service}`, only {} of its {} instances run at times, which may be no quorum; \
-             `atoll deploy --cancel` ends it",
-            healthy - 1,
-            healthy + lost
-        )
-    })
 }
 
 /// Warns that a new job runs beside another one with the same command.
@@ -222,22 +209,5 @@ mod tests {
             lines[1].starts_with("warning: shop/worker: instance i-1 was killed")
                 && lines[1].contains("1.5 s")
         );
-    }
-
-    #[test]
-    fn a_cluster_with_a_lost_member_may_lose_its_quorum() {
-        use InstanceState::{Healthy, Unknown};
-        let risk = |states: [InstanceState; 3]| {
-            quorum_risk(
-                &states.map(|state| InstanceView {
-                    service: "db".to_owned(),
-                    state,
-                    ..InstanceView::default()
-                }),
-                "db",
-            )
-        };
-        assert!(risk([Healthy, Unknown, Healthy]).is_some_and(|text| text.contains("only 1 of its 3")));
-        assert_eq!(risk([Healthy, Healthy, Healthy]), None);
     }
 }

@@ -271,6 +271,11 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub missing_volumes: Vec<String>,
+    /// Describes each group of instances with volumes that has a member on a lost host, and no majority while another
+    /// one is replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub quorum_warnings: Vec<String>,
 }
 
 /// Why telemetry has not arrived.

@@ -113,6 +113,18 @@ pub struct RebalancePlan {
     pub moves: Vec<InstanceMove>,
     /// The services whose instances from an earlier round are not replaced yet, as `org/app/service`.
     pub pending: Vec<String>,
+    /// The instances of the services that were asked for, or whose moves have just started, without those that drain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub instances: Vec<InstanceLocation>,
+}
+
+/// The host of one of a service's instances.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct InstanceLocation {
+    /// `org/app/service`
+    pub cluster: String,
+    pub host: String,
 }
 
 /// An instance that is replaced by one on another host.

@@ -181,7 +181,7 @@ pub struct RecoveryWindow {
     pub is_superseded: bool,
     pub from_ms: u64,
     pub to_ms: u64,
-    /// What a restore to its end writes into the volumes, before the log is replayed.
+    /// The size of the backup and the log files that a restore to `to_ms` downloads.
     pub bytes: u64,
 }
 

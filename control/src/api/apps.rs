@@ -294,6 +294,9 @@ pub(super) async fn deploy(
     if options.service.is_none() {
         refuse_interruptions(&api, &caller.org, &compiled)?;
     }
+    if !options.leave_data {
+        refuse_quorum_loss(&api, &caller.org, &compiled, options.service.as_ref())?;
+    }
     warnings.extend(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
@@ -405,9 +408,33 @@ pub(super) async fn remove(
 
 /// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
 fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(), Problem> {
+    if !host_names::is_manifest_2(&app.services) {
+        return Ok(());
+    }
+    if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port) {
+        return Err(Problem::invalid("allow", why));
+    }
     let found = api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app));
-    match found.into_iter().next().filter(|_| host_names::is_manifest_2(&app.services)) {
+    match found.into_iter().next() {
         Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),
         None => Ok(()),
     }
+}
+
+fn refuse_quorum_loss(
+    api: &Api,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Result<(), Problem> {
+    let world = api.world();
+    let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, org, &app.app));
+    let Some(members) = clusters.iter().find(|members| members.is_replaced_by(app, only)) else {
+        return Ok(());
+    };
+    let why = format!(
+        "{members}. Wait for the host, restore that instance's backup on another host of its region, or accept that with \
+         --leave-data"
+    );
+    Err(Problem::conflict("would-lose-quorum", "A cluster would lose its quorum", why))
 }

@@ -20,7 +20,7 @@ pub(crate) enum OverQuota {
     Unlimited { org: String, what: &'static str },
     #[error(
         "the organization has a quota of volumes, so each volume needs a `size`: deploy it with that. The operator's \
-         `atoll orgs quota {org} --default-volume-size …` adds it to new volumes"
+         `atoll orgs quota {org} --default-volume-size …` adds it only to new volumes, and not to those that `atoll volumes` lists"
     )]
     UnsizedVolume { org: String },
     #[error(

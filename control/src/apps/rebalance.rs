@@ -11,7 +11,7 @@ use atoll_model::{ClusterName, NodeName, ObjectId, ServiceSpec};
 use std::collections::BTreeMap;
 
 /// Maximum moves of a round. Their instances start at the same time, mostly on one new host.
-const MOVES_MAX: usize = 8;
+pub(crate) const MOVES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Round {
@@ -27,6 +27,9 @@ pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
         world.hears_from(&one.host)
             && world.instances.get(&one.instance).is_some_and(|seen| seen.state == InstanceState::Healthy)
     };
+    let has_data = |one: &Placement| {
+        world.instances.get(&one.instance).is_some_and(|seen| !seen.facts.ephemeral_data.is_empty())
+    };
     for service in store.list::<Service>("") {
         let Some(spec) = movable_spec(store, &service) else { continue };
         let mut placements = store.list::<Placement>(&format!("{}/", service.cluster));
@@ -36,6 +39,7 @@ pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
             continue;
         }
         if round.moves.len() == MOVES_MAX
+            || placements.iter().any(has_data)
             || !placements.iter().all(|one| serves(one) && one.restart == service.restart)
         {
             continue;
@@ -86,5 +90,7 @@ fn movable_spec(store: &Change<'_>, service: &Service) -> Option<ServiceSpec> {
         && service.release.is_none()
         && service.kept.is_empty();
     let spec = store.get::<Revision>(RevisionKey(&service.cluster, service.target.as_ref()?))?.spec;
-    (is_at_rest && spec.mounted_volumes().next().is_none() && !fencing::stops_first(&spec)).then_some(spec)
+    // A program that may complete would do its work a second time.
+    let is_stateless = spec.mounted_volumes().next().is_none() && spec.restart.is_always();
+    (is_at_rest && is_stateless && !fencing::stops_first(&spec)).then_some(spec)
 }

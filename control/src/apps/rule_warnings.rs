@@ -18,7 +18,9 @@ pub(crate) fn of_deploy(
     only: Option<&ServiceName>,
 ) -> Vec<String> {
     let deployed = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
-    let mut warnings = Vec::from_iter(deployed.filter_map(opaque_port));
+    let mut warnings = Vec::from_iter(deployed.clone().filter_map(opaque_port));
+    warnings
+        .extend(deployed.filter_map(|(name, spec)| super::quorum::separation_warning(org, app, name, spec)));
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
@@ -45,7 +47,7 @@ pub(crate) fn of_deploy(
 }
 
 /// Warns of rules for requests on a service whose port number is called as TCP, as after the import of a Compose file.
-fn opaque_port((name, spec): (&ServiceName, &ServiceSpec)) -> Option<String> {
+pub(crate) fn opaque_port((name, spec): (&ServiceName, &ServiceSpec)) -> Option<String> {
     let (port, named) = spec
         .ports
         .iter()

@@ -57,7 +57,12 @@ pub(crate) fn plan(
             continue;
         }
         let source = ClusterName { org: org.clone(), app: from.clone(), service: service.clone() };
-        for region in spec.regions.keys() {
+        for (region, scale) in &spec.regions {
+            if spec.bounds(*scale).0 > 1 {
+                plan.warnings.push(format!(
+                    "only the first instance of `{service}` in {region} gets a backup; the others start with empty volumes"
+                ));
+            }
             let chosen = latest(change, &source, region, spec).and_then(|backups| {
                 Ok((volumes_for(&backups, (&preview.app, region), spec, (world, &load), now_ms)?, backups))
             });

@@ -67,7 +67,7 @@ impl BackupSpec {
             .then_some("a path has at most 255 bytes, and no wildcards, `.`, `..` or `/` at its end")
     }
 
-    /// What is wrong with [`Self::archive`].
+    /// Validates [`Self::archive`], and returns the error message.
     #[must_use]
     pub fn archive_fault(path: &str, volumes: &[Volume]) -> Option<&'static str> {
         let is_volume = !path.contains('/');

@@ -248,6 +248,8 @@ export type AppStatus = {
   lacks_bucket?: boolean;
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
+  /** Describes each group of instances with volumes that has a member on a lost host, and no majority while another one is replaced. */
+  quorum_warnings?: string[];
   services: ServiceView[];
   /** Whether an operator has suspended its organization. */
   suspended?: boolean;
@@ -1618,6 +1620,13 @@ export type InspectedEgress = {
   to: EgressRule;
 };
 
+/** The host of one of a service's instances. */
+export type InstanceLocation = {
+  /** `org/app/service` */
+  cluster: string;
+  host: string;
+};
+
 /** An instance that is replaced by one on another host. */
 export type InstanceMove = {
   /** `org/app/service` */
@@ -2340,6 +2349,8 @@ export type Ready = {
 
 /** One round of moves that evens the hosts out. */
 export type RebalancePlan = {
+  /** The instances of the services that were asked for, or whose moves have just started, without those that drain. */
+  instances?: InstanceLocation[];
   /** Empty if the hosts are even, or while `pending` is not. */
   moves: InstanceMove[];
   /** The services whose instances from an earlier round are not replaced yet, as `org/app/service`. */
@@ -2437,7 +2448,7 @@ export type RecoveryView = {
 export type RecoveryWindow = {
   /** The backup's id. */
   backup: string;
-  /** What a restore to its end writes into the volumes, before the log is replayed. */
+  /** The size of the backup and the log files that a restore to `to_ms` downloads. */
   bytes: number;
   from_ms: number;
   /** Whether the service has gone on with other volumes, which have a later history. */

@@ -34,10 +34,8 @@ impl Instance {
             (call.variable.clone(), format!("{}://127.0.0.1:{}", call.protocol.scheme(), call.port))
         };
         let mut variables: Vec<_> = self.saved.calls.iter().map(url).collect();
-        // A network identity needs no proxy for its egress, and a proxy reaches neither its peers nor their TCP ports.
-        let is_transparent =
-            !self.saved.spec.proxy_env && self.context.network_identity(&self.saved).is_some();
-        if self.saved.spec.has_proxy() && !is_transparent {
+        // A network identity needs no proxy for names or egress, and a proxy reaches neither its peers nor their TCP ports.
+        if self.saved.spec.has_proxy() && self.context.network_identity(&self.saved).is_none() {
             let proxy = format!("http://127.0.0.1:{}", self.saved.proxy_port);
             // Programs differ in whether they read the lower-case or the upper-case name.
             variables.extend(["http_proxy", "HTTP_PROXY"].map(|name| (name.to_owned(), proxy.clone())));

@@ -30,6 +30,7 @@ pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, glo
         out::harmless(&set)
     ));
     inconsistency::note_backup(&api, id).await;
+    crate::commands::warnings::note_quorum(&api, &app).await;
     if to.as_ref().is_some_and(|to| *to != host && *to != region) {
         out::note(&format!(
             "warning: the data goes to {}: a recovery has mapped the region, or an earlier control ignores --to",

@@ -15,7 +15,7 @@ use serde_json::json;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// How long the end of a failed upgrade waits for an instance that is starting.
+/// How long the clean-up after a failed upgrade waits for a starting instance to accept commands.
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What the database's volume has.

@@ -9,7 +9,7 @@ pub(in crate::commands) struct Scripts {
     /// Finds the credentials in the instance's environment, by the names of `atoll add` or of the official images.
     pub login: &'static str,
     pub client: &'static str,
-    /// What the other scripts share.
+    /// Shell functions that the other scripts call.
     pub functions: &'static str,
     /// Writes a dump. `$1` is `sql` if plain text is wanted.
     pub export: &'static str,

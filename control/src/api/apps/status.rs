@@ -77,7 +77,9 @@ pub(in crate::api) async fn app(
         let users = volumes::users(api.store.list(&format!("{}/", set.cluster)), &set.id);
         Some(format!("{}: {}", set.cluster.service, volumes::why_missing(&api.store, &world, set, &users)?))
     });
+    let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, &caller.org, &app));
     Ok(Json(AppStatus {
+        quorum_warnings: clusters.iter().map(ToString::to_string).collect(),
         collector_error: failure.map(|(failed, at_ms)| CollectorFailure {
             endpoint: failed.endpoint,
             error: failed.error,

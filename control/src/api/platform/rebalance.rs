@@ -3,16 +3,37 @@
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::rebalance::{self, Round};
-use atoll_api_types::nodes::{InstanceMove, RebalancePlan};
+use crate::state::store::Change;
+use crate::state::store::objects::{Placement, PlacementState};
+use atoll_api_types::nodes::{InstanceLocation, InstanceMove, RebalancePlan};
+use atoll_model::ClusterName;
+use axum::extract::Query;
+use serde::Deserialize;
+
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 
+#[derive(Debug, Deserialize)]
+pub(in crate::api) struct PlanQuery {
+    #[serde(default)]
+    services: String,
+}
+
 /// The next moves that would even the hosts out
-#[utoipa::path(get, path = "/v1/rebalance", responses((status = 200, body = RebalancePlan)))]
-pub(in crate::api) async fn show(State(api): State<Api>) -> Json<RebalancePlan> {
-    Json(view(&api.store.read(|store| rebalance::plan(store, &api.world()))))
+#[utoipa::path(get, path = "/v1/rebalance",
+    params(("services" = Option<String>, Query, description = "up to 8 services, as `org/app/service` with commas between, for `instances`")),
+    responses((status = 200, body = RebalancePlan)))]
+pub(in crate::api) async fn show(
+    State(api): State<Api>,
+    Query(query): Query<PlanQuery>,
+) -> Json<RebalancePlan> {
+    let clusters = query.services.split(',').filter_map(|name| name.parse().ok()).take(rebalance::MOVES_MAX);
+    Json(api.store.read(|store| RebalancePlan {
+        instances: instances(store, clusters),
+        ..view(&rebalance::plan(store, &api.world()))
+    }))
 }
 
 /// Starts the next moves that even the hosts out
@@ -26,7 +47,8 @@ pub(in crate::api) async fn start(
     change(&api, request, move |change| {
         let round = rebalance::plan(change, &world);
         rebalance::start(change, &round)?;
-        Ok((StatusCode::ACCEPTED, view(&round)))
+        let instances = instances(change, round.moves.iter().map(|(one, _)| one.cluster.clone()));
+        Ok((StatusCode::ACCEPTED, RebalancePlan { instances, ..view(&round) }))
     })
     .await
 }
@@ -54,5 +76,13 @@ fn view(round: &Round) -> RebalancePlan {
         from: placement.host.to_string(),
         to: target.to_string(),
     });
-    RebalancePlan { moves: moves.collect(), pending: round.pending.iter().map(ToString::to_string).collect() }
+    let pending = round.pending.iter().map(ToString::to_string).collect();
+    RebalancePlan { moves: moves.collect(), pending, instances: Vec::new() }
+}
+
+fn instances(store: &Change<'_>, clusters: impl Iterator<Item = ClusterName>) -> Vec<InstanceLocation> {
+    let placements = clusters.flat_map(|cluster| store.list::<Placement>(&format!("{cluster}/")));
+    let location =
+        |one: Placement| InstanceLocation { cluster: one.cluster.to_string(), host: one.host.to_string() };
+    placements.filter(|one| one.state == PlacementState::Run).map(location).collect()
 }

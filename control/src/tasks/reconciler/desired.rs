@@ -1,9 +1,10 @@
 //! The store's desired state, as the planner needs it. Read in full once; later reads cover only what changed.
 
 use super::baselines::ErrorScope;
-use super::plan::{DesiredService, PlacedInstance, ServerKind, Target};
+use super::plan::{DesiredService, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
+use crate::apps::quorum::ServerKind;
 use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{drains, effective_regions, fencing, release, suspension};
 use crate::scheduler::{Load, Requirements, Reservation};

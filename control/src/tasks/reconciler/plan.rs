@@ -9,9 +9,8 @@ mod data;
 mod repair;
 mod turns;
 
-pub(crate) use turns::ServerKind;
-
 use super::memory::ObservationHistory;
+use crate::apps::quorum::ServerKind;
 use crate::config::Timing;
 use crate::scheduler::{Load, Requirements, Reservation, Runtime, Scheduler, Sibling, Workload};
 use crate::state::store::objects::{Job, LostVolumes, Placement, PlacementState, VolumeSet};

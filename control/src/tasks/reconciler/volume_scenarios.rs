@@ -1,9 +1,10 @@
 //! The handover of volumes from one instance to the next, in virtual time.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::plan::{Action, DesiredService, ServerKind, load_of, plan};
+use super::plan::{Action, DesiredService, load_of, plan};
 use super::simulation::{Behaviour, Simulation, regions};
 use super::verdict::{Verdict, judge};
+use crate::apps::quorum::ServerKind;
 use crate::state::store::objects::Cause;
 use atoll_model::{ObjectId, ServiceSpec, Volume};
 use std::collections::BTreeSet;

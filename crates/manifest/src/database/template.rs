@@ -77,7 +77,7 @@ pub enum DatabasePrograms {
     Host,
 }
 
-/// All that a database's service is made from.
+/// The parameters of a database's service.
 #[derive(Debug)]
 pub struct DatabaseTemplate<'a> {
     /// Its server.

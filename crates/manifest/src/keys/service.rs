@@ -417,7 +417,7 @@ pub(crate) const VOLUME: KeyTable = key_table! {
     "size" {
         example: r#"size = "10GiB""#,
         default: "no limit",
-        text: "The [most that it may hold](../guides/apps/volumes.md#size). A program that writes more is killed",
+        text: "The [most that it may hold](../guides/apps/volumes.md#size). Beyond it, writes fail, or the program is killed on a host without hard limits",
     }
     "from" {
         example: r#"from = "app""#,

@@ -208,7 +208,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     "proxy_env" {
         example: "proxy_env = true",
         default: "`false`",
-        text: "Sets `http_proxy`, a proxy to names such as `api.shop.internal`",
+        text: "Sets `http_proxy`, a proxy to names such as `api.shop.internal`, for instances without a network identity",
         restarts: fields!(proxy_env),
     }
     "egress" {

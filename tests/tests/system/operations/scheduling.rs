@@ -66,6 +66,15 @@ fn a_new_host_gets_its_share_without_a_failed_request() {
     let _first = with_keys(&platform, "deploy", ("shop", 2), "").expect_code(0);
     assert_refused(&pinned(), "cdg1-host does not match `host_selector`");
 
+    let kept = "manifest = 2\napp = 'kept'\nregions.cdg.min = 2\n\
+        service.once = { run = ['true'], files = [], port = false, restart = 'never' }\n\
+        service.notes = { run = ['python3', '-c', \"import sqlite3, time; sqlite3.connect('app.db').execute('create table a(b)'); \
+        time.sleep(999)\"], files = ['atoll.toml'], port = false }";
+    platform.deploy(&platform.manifest("kept", kept));
+    wait_until("the hosts have found the data", Duration::from_secs(90), || {
+        platform.instances("kept").iter().any(|one| one["ephemeral_data"][0] == "app.db")
+    });
+
     let mut extra = ExtraHost::join(&platform, "cdg1-extra");
     let load = Load::start(platform.load_targets("shop", "/json"), 20);
     let moves = || {
@@ -106,8 +115,8 @@ fn a_move_that_does_not_finish_can_be_cancelled() {
     std::fs::write(flag, "").unwrap();
     let mut command = platform.operator().command().arg("rebalance").spawn().unwrap();
     wait_until("a successor is placed", Duration::from_secs(60), || ids().len() == 3);
-    command.kill().and_then(|()| command.wait()).unwrap();
     let output = platform.operator().run(&["rebalance", "--cancel", "-o", "json"]).expect_code(0);
     assert_eq!(output.json()["pending"][0], "globex/shop/web");
+    assert_eq!(command.wait().unwrap().code(), Some(1), "a cancelled move is neither repeated nor counted");
     wait_until("the old instances are left", Duration::from_secs(60), || ids() == before);
 }

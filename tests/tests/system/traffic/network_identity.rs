@@ -1,7 +1,8 @@
 //! With `manifest = 2`, an instance has a hostname and an address, and sees those of its callers.
 
 use super::isolated_networks::SOON;
-use atoll_testkit::{Options, Platform, require, wait_until};
+use atoll_testkit::{Options, Platform, processes, require, wait_until};
+use rustix::process::Signal;
 use std::fs;
 
 /// Listens at each `HOST:PORT` over TCP and UDP, and tells a client where it comes from and who has answered.
@@ -37,7 +38,7 @@ def tcp(host, port):
             return response.read().decode()
     except ConnectionRefusedError:
         return "refused"
-def proxied(host, port):
+def fetch(host, port):
     return __import__("urllib.request").request.urlopen(f"http://{host}:{port}/", timeout=30).read().decode()
 def udp(host, port):
     with socket.socket(type=socket.SOCK_DGRAM) as flow:
@@ -61,11 +62,14 @@ fn deploy(platform: &Platform, app: &str, services: &[(&str, &str, &str)], rest:
     platform.deploy(&folder);
 }
 
+/// `service` may be followed by options of `atoll exec`.
 fn evaluate(platform: &Platform, service: &str, expression: &str) -> String {
     let script = format!("{CLIENT}print({expression})");
     platform
         .atoll()
-        .run(&["exec", service, "--", "python3", "-c", &script])
+        .run(&Vec::from_iter(
+            ["exec"].into_iter().chain(service.split(' ')).chain(["--", "python3", "-c", &script]),
+        ))
         .expect_code(0)
         .stdout
         .trim()
@@ -198,11 +202,11 @@ fn a_port_means_the_same_by_every_way_of_calling_it() {
     deploy(&platform, "shop", &services, "");
     for (calls, is_main) in [
         (
-            "tcp('api', 80), tcp('api', 8080), tcp('store', 5432), proxied('api', 8080), proxied('fixed', 3000)",
+            "tcp('api', 80), tcp('api', 8080), tcp('store', 5432), fetch('api', 8080), fetch('fixed', 3000)",
             true,
         ),
         ("tcp('api', 7000), udp('api', 7000), tcp('store', 7000), udp('store', 7000)", false),
-        ("proxied('api', 7000), proxied('fixed', 7000)", false),
+        ("fetch('api', 7000), fetch('fixed', 7000), fetch('store', 7000)", false),
     ] {
         for response in evaluate(&platform, "shop/caller", &format!("{calls}, sep='\\n'")).lines() {
             assert_eq!(response.starts_with("64:ff9b::"), is_main, "{calls}: {response}");
@@ -269,4 +273,50 @@ fn a_member_that_takes_its_volume_over_is_reached_before_it_is_healthy() {
         fs::remove_file(&marker).unwrap();
         assert!(response.unwrap().starts_with("24"));
     });
+}
+
+#[test]
+fn a_cluster_keeps_its_addresses_through_a_restore_and_its_quorum_while_a_host_is_lost() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let keys =
+        "port = 4000\nvolume = [{ name = 'data' }]\nregions = { cdg.min = 2, was.min = 1 }\nenv.A = 'one'";
+    deploy(&platform, "shop", &[("db", ":4000", keys)], "");
+    let atoll = platform.atoll();
+    let members = || {
+        let identity = "own, os.environ['ATOLL_HOSTNAME'], len({tcp(peer, 4000) for peer in socket.gethostbyname_ex('db')[2]})";
+        let mut all = Vec::from_iter(
+            platform
+                .instance_ids("shop")
+                .iter()
+                .map(|id| evaluate(&platform, &format!("shop/db --instance {id}"), identity)),
+        );
+        all.sort();
+        all
+    };
+    wait_until("the members know each other", SOON, || members().iter().all(|member| member.ends_with(" 3")));
+    let before = members();
+    let _made = atoll.run(&["backups", "create", "shop/db"]).expect_code(0);
+    let backups: serde_json::Value =
+        serde_json::from_str(&atoll.run(&["backups", "shop", "-o", "json"]).stdout).unwrap();
+    assert_eq!(backups.as_array().unwrap().len(), 3);
+    for backup in backups.as_array().unwrap() {
+        let _restored = atoll.run(&["backups", "restore", backup["id"].as_str().unwrap()]).expect_code(0);
+    }
+    wait_until("the old instances have ended", SOON, || platform.instances("shop").len() == 3);
+    wait_until("the restored members have their addresses", SOON, || members() == before);
+
+    let (host, folder) = (platform.node("was1", "host").pid, platform.scratch("shop"));
+    processes::signal(host, Signal::STOP);
+    wait_until("the status warns", SOON, || {
+        atoll.run(&["status", "shop"]).stderr.contains("leaves 1 of 3 running")
+    });
+    let file = folder.join("atoll.toml");
+    let _unchanged = atoll.run_in(&folder, &["plan"]).expect_code(0);
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("'one'", "'two'")).unwrap();
+    let (refused, confirmed) =
+        (atoll.run_in(&folder, &["deploy"]), atoll.run_in(&folder, &["deploy", "--leave-data", "--no-wait"]));
+    processes::signal(host, Signal::CONT);
+    assert!(refused.code != 0 && refused.stderr.contains("Wait for the host"), "{refused:?}");
+    assert_eq!(confirmed.code, 0, "{confirmed:?}");
 }

@@ -1,6 +1,6 @@
-//! Copies a dump in plain text, without the statements that concern its former server.
+//! Copies a dump in plain text, without the statements about its former server's roles, owners and databases.
 //!
-//! Those would fail for roles that don't exist here, or act outside the staged database. Lines keep their numbers, which
+//! Those statements would fail for roles that don't exist here, or act outside the staged database. Lines keep their numbers, which
 //! the client's errors name.
 
 use super::DumpError;
@@ -80,7 +80,7 @@ struct Filter {
     delimiter: Vec<u8>,
     /// The command that has chosen a database.
     connection: Option<String>,
-    /// The comment that must come before the end.
+    /// The trailer that the dump's tool writes last. A dump without it is truncated.
     awaited: Option<&'static str>,
     /// Whether `pg_dump --clean` may still be dropping what the staged database does not have.
     is_cleaning: bool,

@@ -2,27 +2,9 @@
 //! Together they would lose their quorum, and RabbitMQ may not start again after that.
 
 use super::{DesiredService, InRegion, Situation};
-use atoll_model::{AppName, ClusterName, OrgName, ServiceSpec};
+use crate::apps::quorum::ServerKind;
+use atoll_model::{AppName, ClusterName, OrgName};
 use std::collections::BTreeMap;
-
-/// The server that a service with volumes runs. Services of an app with the same one count as members of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ServerKind {
-    program: String,
-    port: Option<u16>,
-}
-
-impl ServerKind {
-    pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
-        let program = match &spec.image {
-            _ if spec.volumes.is_empty() || !spec.network_identity => return None,
-            Some(image) if image.reference.is_empty() => &spec.bundle.as_ref()?.digest,
-            Some(image) => &image.reference,
-            None => spec.run.first()?,
-        };
-        Some(Self { program: program.clone(), port: spec.port.or_else(|| spec.image.as_ref()?.port) })
-    }
-}
 
 type GroupKey<'a> = (&'a OrgName, &'a AppName, &'a ServerKind);
 
