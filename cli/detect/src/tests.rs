@@ -110,6 +110,9 @@ fn a_project_that_is_not_detected_gets_the_reason() {
         assert!(warnings(&Files(files)).concat().contains(reason), "{:?}", warnings(&Files(files)));
     }
     assert_eq!(warnings(&Files(FLASK)).concat(), "");
+    let compose =
+        Files(&[("compose.yaml", "    volumes:\n      - './db/init:/docker-entrypoint-initdb.d:ro'")]);
+    assert!(warnings(&compose).concat().contains("scripts in ./db/init are not run"));
 }
 
 #[test]

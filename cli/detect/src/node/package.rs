@@ -65,6 +65,14 @@ impl<'r> Package<'r> {
         self.json["scripts"][name].as_str().map(str::trim).filter(|line| !line.is_empty())
     }
 
+    /// The scripts with this name, which may end with a wildcard.
+    pub(super) fn scripts_matching<'s>(&'s self, pattern: &'s str) -> impl Iterator<Item = &'s str> {
+        let prefix = pattern.ends_with('*').then(|| pattern.trim_end_matches('*'));
+        let all = self.json["scripts"].as_object().into_iter().flatten();
+        all.filter(move |(name, _)| prefix.map_or(*name == pattern, |prefix| name.starts_with(prefix)))
+            .filter_map(|(_, line)| line.as_str())
+    }
+
     pub(super) fn main(&self) -> Option<&str> {
         self.json["main"].as_str().filter(|name| !name.is_empty())
     }

@@ -3,6 +3,7 @@
 use super::package::Package;
 use crate::program::{Program, owned};
 use atoll_import::command_of_line;
+use std::slice;
 
 /// The beginnings of commands that run a development server.
 const DEVELOPMENT_SERVERS: &[&str] = &[
@@ -33,18 +34,34 @@ const DEVELOPMENT_SERVERS: &[&str] = &[
 const RELOADERS: &[&str] = &["browser-sync", "live-server", "lite-server"];
 /// Maximum scripts that call each other.
 const DEPTH_MAX: usize = 4;
+/// Maximum scripts that one calls.
+const CALLS_MAX: usize = 16;
 
 /// The `start` script, unless it is for development. `has_server`: the package uses a framework for servers.
 pub(super) fn production_script<'p>(package: &'p Package<'_>, has_server: bool) -> Option<&'p str> {
     // A script of the package's own may start the reloader.
     let only_reloads = !has_server && !package.needs_any() && RELOADERS.iter().any(|name| package.uses(name));
     let line = package.script("start").filter(|_| !only_reloads)?;
-    let called = |line: &str| match &words(line)[..] {
-        ["npm" | "yarn" | "pnpm", "run", name, ..] | ["yarn" | "pnpm", name, ..] => package.script(name),
-        _ => None,
+    (!leads_to_development_server(package, line, DEPTH_MAX)).then_some(line)
+}
+
+fn leads_to_development_server(package: &Package<'_>, line: &str, depth: usize) -> bool {
+    let words = words(line);
+    let names = match &words[..] {
+        ["npm" | "yarn" | "pnpm", "run", name, ..] | ["yarn" | "pnpm", name, ..] | ["run-s", .., name] => {
+            slice::from_ref(name)
+        }
+        ["run-p" | "npm-run-all" | "concurrently", names @ ..] => names,
+        _ => &[],
     };
-    let mut lines = std::iter::successors(Some(line), |line| called(line)).take(DEPTH_MAX);
-    (!lines.any(is_development_server)).then_some(line)
+    // Scripts that only build may run beside a server.
+    let names = names.iter().map(|name| name.trim_matches(['"', '\'']).trim_start_matches("npm:"));
+    let mut called = names
+        .filter(|name| !name.contains("build"))
+        .flat_map(|name| package.scripts_matching(name))
+        .take(CALLS_MAX);
+    is_development_server(line)
+        || (depth > 1 && called.any(|line| leads_to_development_server(package, line, depth - 1)))
 }
 
 /// The words of a line's last command, which is the server, without those that only launch it.
@@ -97,8 +114,15 @@ mod tests {
         let package = |text| ("package.json", text);
         let reloader = r#"{"scripts":{"start":"npm run build && node start.js"},"devDependencies":{"browser-sync":"2"}}"#;
         let nested = r#"{"scripts":{"start":"yarn serve","serve":"A=b vite","build":"a"},"dependencies":{"vite":"7"}}"#;
+        let parallel = r#"{"scripts":{"start":"run-p dev:*","dev:css":"sass -w","dev:pages":"A=b eleventy --serve",
+            "build":"eleventy","serve":"node a.js"},"devDependencies":{"@11ty/eleventy":"3"}}"#;
+        let [concurrently, serial] = ["concurrently 'npm:dev:pages'", "npm-run-all build serve"]
+            .map(|line| parallel.replace("run-p dev:*", line));
         check(&[
             (&[package(reloader), ("dist/index.html", "")], &["static = \"dist\""]),
+            (&[package(parallel)], &["static = \"_site\""]),
+            (&[package(&concurrently)], &["static = "]),
+            (&[package(&serial)], &["npm-run-all"]),
             (&[package(nested)], &["static = \"dist\""]),
             (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),
             (&[package(r#"{"scripts":{"start":"nodemon -e js,ejs a.js"}}"#)], &[r#"["node", "a.js"]"#]),

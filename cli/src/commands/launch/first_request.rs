@@ -48,7 +48,8 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
             out::note(&format!("the last output of {app}:"));
             logs::note_tail(api, app, LOG_LINES).await;
             return Err(Failure::failed(format!("{app} is deployed, but {url} answers {status}"))
-                .fix("correct what its output names, and deploy again; `atoll rollback` returns to an earlier deploy"));
+                .fix("correct what its output names, and deploy again. If it lacks tables, run its setup script with `atoll run -- COMMAND`, \
+                      or load its SQL with `atoll connect db < FILE`"));
         }
         // An API need not have a page at its root.
         Ok((url, StatusCode::NOT_FOUND)) => out::note(&format!(
