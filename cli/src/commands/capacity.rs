@@ -100,13 +100,20 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
 
 async fn move_all(api: &Api) -> Outcome<RebalancePlan> {
     let (mut all, mut round) = (RebalancePlan::default(), RebalancePlan::default());
+    if let Some(cluster) = api.get_as::<RebalancePlan>(PATH).await?.pending.first() {
+        out::note(&format!(
+            "warning: an earlier command's move of {} is pending. This one waits for its end, but can't tell whether it \
+             succeeds; `atoll nodes capacity` shows that",
+            out::harmless(cluster)
+        ));
+    }
     for _ in 0..ROUNDS_MAX {
         let next = next_round(api, &round).await?;
         if let Some(InstanceMove { cluster, from, .. }) =
             round.moves.iter().find(|one| !has_left(one, &round, &next))
         {
             let what = format!(
-                "an instance of {cluster} has stayed on {from}: its move was cancelled, or its new host has failed"
+                "an instance of {cluster} has stayed on {from}: its move was cancelled, its new host has failed, or it was deployed meanwhile"
             );
             return Err(Failure::failed(out::harmless(&what))
                 .fix("`atoll nodes capacity` shows the hosts; run the command again to go on"));

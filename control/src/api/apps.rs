@@ -294,9 +294,7 @@ pub(super) async fn deploy(
     if options.service.is_none() {
         refuse_interruptions(&api, &caller.org, &compiled)?;
     }
-    if !options.leave_data {
-        refuse_quorum_loss(&api, &caller.org, &compiled, options.service.as_ref())?;
-    }
+    let quorum_loss = quorum_loss(&api, &caller.org, &compiled, options.service.as_ref());
     warnings.extend(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
@@ -307,6 +305,7 @@ pub(super) async fn deploy(
     })?);
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
+        warnings.extend(quorum_loss);
         let (org, DeployOptions { strict, confirm, leave_data, .. }) = (caller.org.clone(), options.clone());
         let planned = api.store.change(move |change| {
             preconditions.check(|| entity_tag(change, &org, &app))?;
@@ -351,6 +350,10 @@ pub(super) async fn deploy(
         // A preview's data is disposable.
         if !options.leave_data && !is_preview {
             volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;
+        }
+        // This comes second, because the same option confirms both, and clients warn of this one before a deploy.
+        if let Some(why) = quorum_loss.filter(|_| !options.leave_data) {
+            return Err(Problem::conflict("would-lose-quorum", "A cluster would lose its quorum", why));
         }
         let data = match &options.from_backup {
             Some(from) => seeding::plan(change, (&world, context.now_ms), (&caller.org, from), &compiled)?,
@@ -421,20 +424,13 @@ fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(
     }
 }
 
-fn refuse_quorum_loss(
-    api: &Api,
-    org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
-) -> Result<(), Problem> {
+/// Describes a cluster that the deploy would leave without a majority, and what to do.
+fn quorum_loss(api: &Api, org: &OrgName, app: &CompiledApp, only: Option<&ServiceName>) -> Option<String> {
     let world = api.world();
     let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, org, &app.app));
-    let Some(members) = clusters.iter().find(|members| members.is_replaced_by(app, only)) else {
-        return Ok(());
-    };
-    let why = format!(
+    let members = clusters.iter().find(|members| members.is_replaced_by(app, only))?;
+    Some(format!(
         "{members}. Wait for the host, restore that instance's backup on another host of its region, or accept that with \
          --leave-data"
-    );
-    Err(Problem::conflict("would-lose-quorum", "A cluster would lose its quorum", why))
+    ))
 }

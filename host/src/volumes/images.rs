@@ -103,7 +103,16 @@ impl Volumes {
     /// Mounts an image anew, which replays its journal as after a reboot. The caller must hold the set's lock.
     pub(crate) fn remount(&self, set: &ObjectId) -> io::Result<()> {
         let _alone = self.alone();
-        self.lock_images().and_then(|_lock| self.image_of(set).unmount()).and_then(|()| self.attach(set))
+        let image = self.image_of(set);
+        self.lock_images().and_then(|_lock| image.unmount()).and_then(|()| self.attach(set))?;
+        // The kernel keeps the failed file system for as long as anything has it open.
+        match image.has_failed() {
+            true => Err(io::Error::other(format!(
+                "the operator has to end the host's processes that use {}, as `fuser -m` lists them",
+                image.folder.display()
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// Makes the empty folder of a set that is about to be restored or received. Without room for an image, it is a

@@ -96,6 +96,11 @@ fn services_that_run_the_same_server_take_turns() {
         .map(|(name, port)| member(&simulation, name, port));
     assert_eq!(replaced(&simulation, &services), ["o/a/one", "o/a/other", "o/b/two"]);
 
+    // A member that is down comes first, and alone.
+    let mut down = services[1].clone();
+    down.placed[0].placement.instance = atoll_model::InstanceId::from_parts(9, 9);
+    assert_eq!(replaced(&simulation, &[services[0].clone(), down]), ["o/a/two"]);
+
     // `two` has begun, while `one` still has its old instance.
     let waiting = services[0].clone();
     simulation.step();

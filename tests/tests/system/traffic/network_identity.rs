@@ -314,6 +314,8 @@ fn a_cluster_keeps_its_addresses_through_a_restore_and_its_quorum_while_a_host_i
     let file = folder.join("atoll.toml");
     let _unchanged = atoll.run_in(&folder, &["plan"]).expect_code(0);
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("'one'", "'two'")).unwrap();
+    let planned = atoll.run_in(&folder, &["plan"]).expect_code(0);
+    assert!(format!("{planned:?}").contains("Wait for the host"), "{planned:?}");
     let (refused, confirmed) =
         (atoll.run_in(&folder, &["deploy"]), atoll.run_in(&folder, &["deploy", "--leave-data", "--no-wait"]));
     processes::signal(host, Signal::CONT);

@@ -85,21 +85,30 @@ impl InRegion<'_> {
         actions.extend(stopped.map(|placement| Action::drain(placement, "more than wanted")));
     }
 
-    /// Whether an instance is taking over its volumes. One that is lost, or has long failed, holds up no other region.
+    /// Whether an instance is taking over its volumes, or is down and so comes first. One that is lost, or whose successor
+    /// has long failed, holds up no other region.
     pub(super) fn has_pause(&self, service: &DesiredService, situation: &Situation<'_>) -> bool {
         let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
         let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(grace_ms);
-        self.new.iter().any(|new| {
-            let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref()) else {
-                return false;
-            };
-            let is_recent = situation.now_ms.saturating_sub(set.used_ms.max(new.placed_ms)) <= deadline_ms;
-            situation.world.is_alive(&new.host)
-                && !situation.is_proven(service, new)
-                && (is_recent
-                    || situation.memory.is_healthy(&new.instance)
-                    || service.predecessors(new).next().is_some())
-        })
+        let is_next = |old: &&Placement| {
+            old.volumes.is_some()
+                && !situation.memory.is_healthy(&old.instance)
+                && situation.hosts(&old.region).any(|host| *host == old.host)
+        };
+        self.old.iter().any(is_next)
+            || self.new.iter().any(|new| {
+                let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref())
+                else {
+                    return false;
+                };
+                let is_recent =
+                    situation.now_ms.saturating_sub(set.used_ms.max(new.placed_ms)) <= deadline_ms;
+                situation.world.is_alive(&new.host)
+                    && !situation.is_proven(service, new)
+                    && (is_recent
+                        || situation.memory.is_healthy(&new.instance)
+                        || service.predecessors(new).next().is_some())
+            })
     }
 
     /// Stops old instances whose successors are prepared, and places the next successor once the new ones run. A healthy
