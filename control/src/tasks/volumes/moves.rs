@@ -52,16 +52,19 @@ impl VolumeMoves {
         let (mut revisions, mut tasks) = (self.store.revisions(), JoinSet::new());
         // A set has a task for its move, and one for each host with a stale copy.
         let mut running: HashMap<Id, (ObjectId, Option<NodeName>)> = HashMap::new();
+        let mut rotation = Rotation::default();
         loop {
             revisions.mark_unchanged();
             let mut sets = self.store.list::<VolumeSet>("");
             sets.retain(|set| set.active_move().is_some() || !set.stale_copies.is_empty());
             sets.sort_by_key(|set| set.active_move().map(|now| now.asked_ms));
+            rotation.order(&mut sets, |set| &set.cluster.org);
             for set in &sets {
                 let is_running =
                     |set: &VolumeSet| running.values().any(|(id, host)| *id == set.id && host.is_none());
                 let begun: Vec<&VolumeSet> = sets.iter().filter(|other| is_running(other)).collect();
                 if !is_running(set) && may_run(set, &begun) {
+                    rotation.serve(&set.cluster.org);
                     running.insert(
                         tasks.spawn(self.clone().carry_out(set.clone())).id(),
                         (set.id.clone(), None),
@@ -158,6 +161,26 @@ impl VolumeMoves {
     }
 }
 
+/// Lets organizations take turns. A move needs two hosts at once, so a semaphore for each would not do.
+#[derive(Debug, Default)]
+struct Rotation {
+    /// The organizations that have had a turn and still have work, the latest last.
+    served: Vec<OrgName>,
+}
+
+impl Rotation {
+    /// Puts the work of organizations first that have waited longest. Each one's own work keeps its order.
+    fn order<T>(&mut self, work: &mut [T], org_of: impl Fn(&T) -> &OrgName) {
+        self.served.retain(|org| work.iter().any(|item| org_of(item) == org));
+        work.sort_by_cached_key(|item| self.served.iter().position(|org| org == org_of(item)));
+    }
+
+    fn serve(&mut self, org: &OrgName) {
+        self.served.retain(|other| other != org);
+        self.served.push(org.clone());
+    }
+}
+
 /// Whether a move can have its task. A host copies one set at a time, and an app loses one instance at a time: its
 /// services may be the members of a cluster.
 fn may_run(set: &VolumeSet, begun: &[&VolumeSet]) -> bool {
@@ -240,5 +263,24 @@ impl MoveTask {
             self.moves.metrics.failed.inc();
             tracing::warn!(%volumes, %from, %to, why = now.failure, "a move of volumes has failed");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn one_organization_s_moves_do_not_hold_up_another_s() {
+        let mut queue = Vec::from(["a", "a", "a", "b", "b"].map(|org| org.parse::<OrgName>().unwrap()));
+        let (mut rotation, mut order) = (Rotation::default(), String::new());
+        while !queue.is_empty() {
+            rotation.order(&mut queue, |org| org);
+            let org = queue.remove(0);
+            rotation.serve(&org);
+            order += org.as_str();
+        }
+        assert_eq!(order, "ababa");
     }
 }
