@@ -79,7 +79,7 @@ impl BackupLoop {
             while let Some(ended) = passes.try_join_next() {
                 all.extend(ended.ok());
             }
-            let (mut sets, now_ms) = (self.archived_sets(), unix_ms());
+            let (mut sets, now_ms) = (self.archived_sets(""), unix_ms());
             let mut earlier = std::mem::take(&mut all);
             all.extend(
                 sets.iter().map(|(set, _)| (set.id.clone(), earlier.remove(&set.id).unwrap_or_default())),
@@ -87,7 +87,7 @@ impl BackupLoop {
             // The longest wait has the first turn.
             sets.sort_by_key(|(set, _)| all[&set.id].due_ms);
             hosts.retain(|host, _| sets.iter().any(|(set, _)| set.host == *host));
-            for (set, path) in sets {
+            for (set, _) in sets {
                 let progress = all.entry(set.id.clone()).or_default();
                 let is_early =
                     (1..=INTERVAL.as_millis() as u64).contains(&progress.due_ms.saturating_sub(now_ms));
@@ -97,18 +97,14 @@ impl BackupLoop {
                 progress.due_ms = now_ms + (INTERVAL - INTERVAL / 10).as_millis() as u64;
                 let new_pool = || FairSemaphore::new("log-archive-passes", HOST_PASSES_MAX);
                 let pool = hosts.entry(set.host.clone()).or_insert_with(new_pool).clone();
-                let (org, pass) = (set.cluster.org.clone(), self.clone().pass(set, path, *progress));
-                passes.spawn(async move {
-                    let _permit = pool.acquire(org.as_str()).await;
-                    pass.await
-                });
+                passes.spawn(self.clone().queued_pass(pool, set, *progress));
                 progress.is_running = true;
             }
         }
     }
 
-    /// The volumes in use whose service has `backup.archive`, each with that path.
-    fn archived_sets(&self) -> Vec<(VolumeSet, String)> {
+    /// The volumes in use whose service has `backup.archive`, each with that path. `prefix` selects them by their keys.
+    fn archived_sets(&self, prefix: &str) -> Vec<(VolumeSet, String)> {
         let archive = |set: VolumeSet| {
             let is_in_use = set.is_usable() && !set.replaced && set.active_move().is_none();
             let spec = self.store.read(|store| {
@@ -119,7 +115,22 @@ impl BackupLoop {
         if is_rehearsal(&self.store) {
             Vec::new()
         } else {
-            self.store.list("").into_iter().filter_map(archive).collect()
+            self.store.list(prefix).into_iter().filter_map(archive).collect()
+        }
+    }
+
+    /// Reads the volumes again after the wait for a permit, in which they may have been moved or replaced.
+    async fn queued_pass(
+        self,
+        pool: FairSemaphore,
+        set: VolumeSet,
+        progress: Progress,
+    ) -> (ObjectId, Progress) {
+        let _permit = pool.acquire(set.cluster.org.as_str()).await;
+        let mut sets = self.archived_sets(&format!("{}/", set.cluster)).into_iter();
+        match sets.find(|(current, _)| current.id == set.id && current.host == set.host) {
+            Some((current, path)) => self.pass(current, path, progress).await,
+            None => (set.id, progress),
         }
     }
 
