@@ -8,6 +8,7 @@ use crate::commands::volumes::note_switch;
 use crate::commands::volumes::progress::{CRASHES, healthy, recoverable, wait};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
+use atoll_api_types::apps::AppStatus;
 use atoll_api_types::decode;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{BackupView, VolumesView};
@@ -42,7 +43,8 @@ pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, glo
         |other: &VolumesView| other.service == service && (other.region == region || may_relocate);
     let all: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(&app))).await?;
     // Also an instance that waits for missing data gets the new volumes.
-    let runs = all.iter().any(|other| other.instance.is_some() && is_sibling(other));
+    let runs = all.iter().any(|other| other.instance.is_some() && is_sibling(other))
+        && !is_deleted(&api, &app).await;
     let unused = OnceLock::new();
     let restored = wait(&api, &app, &set, async |volumes| match volumes.state {
         VolumeState::Restoring if volumes.backup_failure.is_empty() => None,
@@ -99,6 +101,12 @@ pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, glo
         Format::Table => out::note("done: the service's next instance gets them"),
     }
     Ok(())
+}
+
+/// A deleted app keeps an instance on a lost host, which gets no successor.
+async fn is_deleted(api: &Api, app: &str) -> bool {
+    let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await;
+    status.is_ok_and(|status| status.deploy.is_some_and(|deploy| deploy.delete))
 }
 
 /// Returns to the previous volumes, if they are given, and completes the failure of the restore.
