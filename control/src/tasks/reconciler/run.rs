@@ -318,7 +318,7 @@ impl Reconciler {
         situation: &Situation<'_>,
         edges: &mut Edges,
     ) -> Option<Step> {
-        let domains = self.questions(deploy, desired);
+        let domains = self.questions(deploy, desired, situation.world);
         let alive: BTreeSet<NodeName> =
             situation.world.alive_with(Role::Edge).map(|(name, _)| name.clone()).collect();
         let said = edges.said.entry(deploy.id.clone()).or_default();
@@ -426,11 +426,18 @@ impl Reconciler {
     }
 
     /// The questions that edges must answer before a deploy is done.
-    fn questions(&self, deploy: &Deploy, desired: &DesiredState) -> Vec<CanServe> {
+    fn questions(&self, deploy: &Deploy, desired: &DesiredState, world: &World) -> Vec<CanServe> {
         let domains = self.store.filed::<Domain>(&format!("{}/{}/", deploy.org, deploy.app));
+        let has_changes = deploy.services.keys().any(|service| !deploy.leaves_alone(service));
         let question = |domain: Domain| {
-            let target = desired.services.get(&domain.cluster).and_then(|service| service.target.as_ref());
-            let placed_nowhere = target.is_some_and(|target| target.regions.values().all(|want| *want == 0));
+            let service = desired.services.get(&domain.cluster);
+            let target = service.and_then(|service| service.target.as_ref());
+            // The loss of one service's hosts does not fail the deploy of another.
+            let mut placed = service.iter().flat_map(|service| &service.placed).peekable();
+            let is_lost =
+                placed.peek().is_some() && placed.all(|placed| !world.is_alive(&placed.placement.host));
+            let placed_nowhere = (is_lost && has_changes && deploy.leaves_alone(&domain.cluster.service))
+                || target.is_some_and(|target| target.regions.values().all(|want| *want == 0));
             // The test CA's certificate serves only until the ACME CA has issued one. That takes seconds, and a deploy does
             // not fail for want of it.
             let is_late = unix_ms() > deploy.state_ms.saturating_add(CERTIFICATE_WAIT_MS);
