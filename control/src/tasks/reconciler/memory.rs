@@ -20,6 +20,8 @@ pub(crate) struct ObservationHistory {
     /// The first observation. Whatever happened earlier was not seen.
     started_ms: Option<u64>,
     healthy_since: BTreeMap<InstanceId, u64>,
+    /// When an instance last stopped being healthy.
+    healthy_until: BTreeMap<InstanceId, u64>,
     /// Since when an instance needs nothing more than that the previous one gives up its volumes.
     prepared_since: BTreeMap<InstanceId, u64>,
     /// The last process seen of each instance: its pid and restart count.
@@ -135,6 +137,7 @@ impl ObservationHistory {
     /// Drops an instance whose placement was removed.
     pub(crate) fn forget(&mut self, id: &InstanceId) {
         self.healthy_since.remove(id);
+        self.healthy_until.remove(id);
         self.prepared_since.remove(id);
         self.runs.remove(id);
         self.exits.remove(id);
@@ -154,8 +157,8 @@ impl ObservationHistory {
             seen.is_some_and(|seen| seen.state == InstanceState::Healthy && seen.host == placement.host);
         if healthy && !self.dead_since.contains_key(&placement.host) {
             self.healthy_since.entry(id.clone()).or_insert(now_ms);
-        } else {
-            self.healthy_since.remove(id);
+        } else if self.healthy_since.remove(id).is_some() {
+            self.healthy_until.insert(id.clone(), now_ms);
         }
         if placement.volumes.is_some()
             && seen.is_some_and(is_prepared)
@@ -187,7 +190,8 @@ impl ObservationHistory {
     pub(crate) fn clock_was_set(&mut self, now_ms: u64, by_ms: i64) {
         self.started_ms = Some(now_ms);
         let steps = self.steps.values_mut().map(|(_, since)| since);
-        let states = self.healthy_since.values_mut().chain(self.prepared_since.values_mut());
+        let states = [&mut self.healthy_since, &mut self.healthy_until, &mut self.prepared_since];
+        let states = states.into_iter().flat_map(BTreeMap::values_mut);
         let hosts = [&mut self.dead_since, &mut self.returned, &mut self.evicted_since];
         let hosts = hosts.into_iter().flat_map(BTreeMap::values_mut).chain(self.last_evictions.values_mut());
         for since in states.chain(hosts).chain(steps) {
@@ -214,6 +218,12 @@ impl ObservationHistory {
     #[must_use]
     pub(crate) fn is_healthy(&self, id: &InstanceId) -> bool {
         self.healthy_since.contains_key(id)
+    }
+
+    /// Whether the instance's process has stopped being healthy after this time.
+    #[must_use]
+    pub(crate) fn has_lost_health_after(&self, id: &InstanceId, time_ms: u64) -> bool {
+        self.healthy_until.get(id).is_some_and(|until_ms| *until_ms > time_ms)
     }
 
     /// Whether the instance has been healthy for `settle_ms` without a restart: by then gossip has reached every node.

@@ -18,7 +18,7 @@ use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
 use repair::Repair;
 use std::collections::{BTreeMap, BTreeSet};
-use turns::Turns;
+use turns::{Turn, Turns};
 
 /// A service, with its desired state and its placements.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,7 +154,7 @@ pub(crate) fn plan<'a>(
     let services = Vec::from_iter(wanted);
     let (mut turns, mut all) = (Turns::new(&services, situation), Vec::new());
     for service in services {
-        let actions = plan_service(service, turns.allows(service), situation, &mut load);
+        let actions = plan_service(service, turns.of(service), situation, &mut load);
         if actions.iter().any(|action| matches!(action, Action::Place { .. })) {
             turns.take(service);
         }
@@ -191,7 +191,7 @@ pub(crate) fn is_at_rest(service: &DesiredService, situation: &Situation<'_>) ->
 
 fn plan_service(
     service: &DesiredService,
-    has_turn: bool,
+    turn: Turn,
     situation: &Situation<'_>,
     load: &mut PlannedLoad<'_>,
 ) -> Vec<Action> {
@@ -257,9 +257,10 @@ fn plan_service(
             None => false,
         };
         if has_volumes && !stops_first {
-            let (has_turn, count) = (has_turn && pausing.iter().all(|other| *other == region), actions.len());
+            let is_due = turn.is_due && pausing.iter().all(|other| *other == region);
+            let (turn, count) = (Turn { is_due, ..turn }, actions.len());
             if !has_placed {
-                here.replace_with_data(service, want as usize, has_turn, situation, &mut actions);
+                here.replace_with_data(service, want as usize, turn, situation, &mut actions);
             }
             if may_cluster && (has_placed || actions.len() > count) {
                 pausing.insert(region);

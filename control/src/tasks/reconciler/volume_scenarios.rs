@@ -6,6 +6,7 @@ use super::simulation::{Behaviour, Simulation, regions};
 use super::verdict::{Verdict, judge};
 use crate::apps::quorum::ServerKind;
 use crate::state::store::objects::Cause;
+use crate::state::world::InstanceState;
 use atoll_model::{ObjectId, ServiceSpec, Volume};
 use std::collections::BTreeSet;
 
@@ -105,6 +106,14 @@ fn services_that_run_the_same_server_take_turns() {
     let waiting = services[0].clone();
     simulation.step();
     let busy = member(&simulation, "o/a/two", 1);
+    assert_eq!(replaced(&simulation, &[waiting.clone(), busy.clone()]), [""; 0]);
+
+    // `one` fails its checks for lack of a quorum, and still waits.
+    let old = &waiting.placed[0].placement;
+    let mut seen = simulation.world.instances.get(&old.instance).unwrap().clone();
+    seen.state = InstanceState::Unhealthy;
+    simulation.world.instances.insert(&old.instance, seen);
+    simulation.memory.observe_instance(simulation.now_ms + 1, &simulation.world, old);
     assert_eq!(replaced(&simulation, &[waiting, busy]), [""; 0]);
 }
 

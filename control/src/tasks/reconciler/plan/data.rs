@@ -4,6 +4,7 @@
 //! old one drains only when the host has everything that the successor needs. The host's lock lets only one of them run
 //! its program. If a host is away, its instances wait for it: elsewhere they would begin without their data.
 
+use super::turns::Turn;
 use super::{Action, DesiredService, InRegion, PlannedLoad, Situation, Target};
 use crate::apps::volume_order;
 use crate::state::store::objects::{Placement, PlacementState, VolumeSet};
@@ -85,30 +86,37 @@ impl InRegion<'_> {
         actions.extend(stopped.map(|placement| Action::drain(placement, "more than wanted")));
     }
 
-    /// Whether an instance is taking over its volumes, or is down and so comes first. One that is lost, or whose successor
-    /// has long failed, holds up no other region.
+    /// Whether an instance is taking over its volumes, or is down and so comes first.
     pub(super) fn has_pause(&self, service: &DesiredService, situation: &Situation<'_>) -> bool {
-        let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
-        let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(grace_ms);
         let is_next = |old: &&Placement| {
             old.volumes.is_some()
                 && !situation.memory.is_healthy(&old.instance)
                 && situation.hosts(&old.region).any(|host| *host == old.host)
         };
-        self.old.iter().any(is_next)
-            || self.new.iter().any(|new| {
-                let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref())
-                else {
-                    return false;
-                };
-                let is_recent =
-                    situation.now_ms.saturating_sub(set.used_ms.max(new.placed_ms)) <= deadline_ms;
-                situation.world.is_alive(&new.host)
-                    && !situation.is_proven(service, new)
-                    && (is_recent
-                        || situation.memory.is_healthy(&new.instance)
-                        || service.predecessors(new).next().is_some())
-            })
+        self.old.iter().any(is_next) || self.handover_start_ms(service, situation).is_some()
+    }
+
+    /// When the first instance was placed that is still taking over its volumes. One that is lost, or has long failed,
+    /// holds up no other member.
+    pub(super) fn handover_start_ms(
+        &self,
+        service: &DesiredService,
+        situation: &Situation<'_>,
+    ) -> Option<u64> {
+        let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
+        let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(grace_ms);
+        let is_taking_over = |new: &&&Placement| {
+            let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref()) else {
+                return false;
+            };
+            let is_recent = situation.now_ms.saturating_sub(set.used_ms.max(new.placed_ms)) <= deadline_ms;
+            situation.world.is_alive(&new.host)
+                && !situation.is_proven(service, new)
+                && (is_recent
+                    || situation.memory.is_healthy(&new.instance)
+                    || service.predecessors(new).next().is_some())
+        };
+        self.new.iter().filter(is_taking_over).map(|new| new.placed_ms).min()
     }
 
     /// Stops old instances whose successors are prepared, and places the next successor once the new ones run. A healthy
@@ -117,7 +125,7 @@ impl InRegion<'_> {
         &self,
         service: &DesiredService,
         want: usize,
-        has_turn: bool,
+        turn: Turn,
         situation: &Situation<'_>,
         actions: &mut Vec<Action>,
     ) {
@@ -170,9 +178,9 @@ impl InRegion<'_> {
             let is_repair = service.condemned.contains(&old.revision) && situation.can_repair_on(&old.host);
             is_usable(old) && (is_repair || situation.hosts(&old.region).any(|host| *host == old.host))
         };
-        let candidates = left.into_iter().filter(|old| {
-            can_start(old) && ((may_go_on && (has_turn || !is_healthy(old))) || has_failed(old))
-        });
+        let candidates = left
+            .into_iter()
+            .filter(|old| can_start(old) && ((may_go_on && turn.admits(old, situation)) || has_failed(old)));
         // Unhealthy ones lose nothing by the pause.
         let next = candidates.min_by_key(|old| (is_healthy(old), &old.volumes));
         actions.extend(next.map(|old| Action::Place {
