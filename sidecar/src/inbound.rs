@@ -20,7 +20,7 @@ use crate::state::{InboundConfig, InboundPort};
 use crate::telemetry::Telemetry;
 use crate::telemetry::commands::CommandTap;
 use atoll_identity::{PeerIdentity, SpiffeId};
-use atoll_model::{Hop, Reason, RequestLimits};
+use atoll_model::{ClusterName, Hop, Reason, RequestLimits};
 use atoll_process::network::{PortBinding, connect, connect_udp};
 use atoll_protocols::database::Sender;
 use atoll_proxy::forward::backend::{NoResponse, SourceAddress};
@@ -215,23 +215,31 @@ impl Inbound {
         if serving.rest.takes_over { serving.limits.handover_hold() } else { serving.limits.hold() }
     }
 
-    /// The members of a cluster must meet before they are healthy. So during a handover, a service's call to a further
-    /// port waits only until that port is open.
+    /// The calling service, if its call [may not have to wait](Self::until_port_opens) for the end of a handover.
+    fn peer_in_handover<'a>(&self, source: &'a Source, port: InboundPort) -> Option<&'a ClusterName> {
+        let Source::Service(caller) = source else { return None };
+        let serving = self.serving.borrow();
+        let is_held = serving.rest.takes_over && serving.own_address.is_some();
+        (is_held && (port != InboundPort::Main || serving.is_cluster_peer(caller))).then_some(caller)
+    }
+
+    /// The members of a cluster must meet before they are healthy. So during a handover, their calls wait only until the
+    /// port is open, and so do those of any service to a further port.
     async fn until_port_opens(
         &self,
-        from: Ipv4Addr,
+        (caller, from): (&ClusterName, Ipv4Addr),
         port: InboundPort,
         payload: PayloadKind,
     ) -> Result<(), Reason> {
-        let is_further = || {
+        let may_pass = || {
             let serving = self.serving.borrow();
-            serving
-                .port(port)
-                .is_some_and(|(address, _)| serving.address.is_none_or(|main| main.port() != address.port()))
+            serving.port(port).is_some_and(|(address, _)| {
+                serving.is_cluster_peer(caller)
+                    || serving.address.is_none_or(|main| main.port() != address.port())
+            })
         };
         let opens = async {
-            while !is_further()
-                || (payload != PayloadKind::Datagrams && self.probe(from, port).await.is_err())
+            while !may_pass() || (payload != PayloadKind::Datagrams && self.probe(from, port).await.is_err())
             {
                 tokio::time::sleep(PORT_CHECK_INTERVAL).await;
             }
@@ -301,14 +309,11 @@ impl Inbound {
         let is_connection = carried != PayloadKind::Http || upgrade.is_some();
         let grant = if is_connection { self.grant(&source, (carried, port), &head) } else { None };
         let present = self.presence.enter();
-        let may_be_peer = port != InboundPort::Main && source != Source::Public && {
-            let serving = self.serving.borrow();
-            serving.rest.takes_over && serving.own_address.is_some()
-        };
-        if may_be_peer {
-            boxed(|| self.until_port_opens(from, port, carried)).await.map_err(unsent)?;
+        let peer = self.peer_in_handover(&source, port);
+        if let Some(caller) = peer {
+            boxed(|| self.until_port_opens((caller, from), port, carried)).await.map_err(unsent)?;
         }
-        let in_flight = (self.admit(&head.headers, may_be_peer).await?, present);
+        let in_flight = (self.admit(&head.headers, peer.is_some()).await?, present);
         let adaptive = self.adaptive.borrow().clone().filter(|_| port == InboundPort::Main);
         let slot = match &adaptive {
             Some(limit) => {

@@ -61,6 +61,8 @@ pub(crate) struct InboundConfig {
     pub(crate) network: Option<NetworkNamespace>,
     /// Its own address, if it has a network identity.
     pub(crate) own_address: Option<Ipv4Addr>,
+    /// The app's other services that may form a cluster with this one.
+    cluster_peers: Vec<String>,
     /// Limits for the requests to it.
     pub(crate) limits: RequestLimits,
     pub(crate) rest: ScaleToZeroConfig,
@@ -93,6 +95,12 @@ impl InboundConfig {
                 ((self.network.as_ref().and(self.own_address)?, number).into(), protocol)
             }
         })
+    }
+
+    /// Whether a caller's instances may be members of the same cluster as this one.
+    pub(crate) fn is_cluster_peer(&self, caller: &ClusterName) -> bool {
+        let is_listed = self.cluster_peers.iter().any(|peer| peer == caller.service.as_str());
+        *caller == self.cluster || (caller.app == self.cluster.app && is_listed)
     }
 
     /// The instance's network. With a network identity, its connections come from `source`.
@@ -178,6 +186,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         address: is_there.then(|| SocketAddr::new(loopback, port)),
         network,
         own_address: own_address(state),
+        cluster_peers: state.network.iter().flat_map(|network| network.cluster_peers.clone()).collect(),
         limits,
     })
 }

@@ -11,20 +11,33 @@ use std::fmt;
 
 /// The server that a service with volumes runs. Services of an app with the same one count as members of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ServerKind {
-    program: String,
-    port: Option<u16>,
+pub(crate) enum ServerKind {
+    /// The members of a Compose file often have different ports, so that each can publish its own.
+    Image(String),
+    /// The port tells apart the servers of one interpreter.
+    Program { name: String, port: Option<u16> },
 }
 
 impl ServerKind {
     pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
-        let program = match &spec.image {
+        Some(match &spec.image {
             _ if spec.volumes.is_empty() || !spec.network_identity => return None,
-            Some(image) if image.reference.is_empty() => &spec.bundle.as_ref()?.digest,
-            Some(image) => &image.reference,
-            None => spec.run.first()?,
-        };
-        Some(Self { program: program.clone(), port: spec.port.or_else(|| spec.image.as_ref()?.port) })
+            Some(image) if image.reference.is_empty() => Self::Image(spec.bundle.as_ref()?.digest.clone()),
+            Some(image) => Self::Image(image.reference.clone()),
+            None => Self::Program { name: spec.run.first()?.clone(), port: spec.port },
+        })
+    }
+}
+
+/// Fills in [`ServiceSpec::cluster_peers`].
+pub(crate) fn assign_peers(app: &mut CompiledApp) {
+    let mut clusters = BTreeMap::<_, BTreeSet<ServiceName>>::new();
+    for (name, kind) in app.services.iter().filter_map(|(name, spec)| Some((name, ServerKind::of(spec)?))) {
+        clusters.entry(kind).or_default().insert(name.clone());
+    }
+    for (name, spec) in &mut app.services {
+        spec.cluster_peers = ServerKind::of(spec).map(|kind| clusters[&kind].clone()).unwrap_or_default();
+        spec.cluster_peers.remove(name);
     }
 }
 
@@ -39,7 +52,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// A deploy waits for an unhealthy member, but not for one on a lost host, so it would stop a second one.
+    /// A deploy replaces an unhealthy member first. It can't do that on a lost host, and would stop a second member.
     fn is_at_risk(&self) -> bool {
         !self.lost_hosts.is_empty() && (1..=self.total / 2 + 1).contains(&self.healthy)
     }
@@ -130,6 +143,28 @@ mod tests {
             separation_warning(&OrgName::default_org(), &app, name, spec).is_some()
         };
         assert_eq!([warns(2, "'web'"), warns(2, "'web', 'db'"), warns(1, "'web'")], [true, false, false]);
+    }
+
+    #[test]
+    fn the_peers_of_a_service_have_its_image_or_its_program_and_port() {
+        let service =
+            |(name, keys)| format!("service.{name} = {{ {keys}, volume = [{{ name = 'data' }}] }}\n");
+        let services = [
+            ("a", "image = 'redis:7', port = 7001"),
+            ("b", "image = 'redis:7', port = 7002"),
+            ("c", "run = ['python3'], port = 7001"),
+            ("d", "run = ['python3'], port = 7001"),
+            ("e", "run = ['python3'], port = 7002"),
+        ];
+        let text = format!(
+            "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.f.image = 'redis:7'\n{}",
+            services.map(service).concat()
+        );
+        let mut app = atoll_manifest::parse(&text, "atoll.toml", "/app".as_ref()).unwrap().compile();
+        assign_peers(&mut app);
+        let peers =
+            |spec: &ServiceSpec| String::from_iter(spec.cluster_peers.iter().map(ServiceName::as_str));
+        assert_eq!(Vec::from_iter(app.services.values().map(peers)), ["b", "a", "d", "c", "", ""]);
     }
 
     #[test]

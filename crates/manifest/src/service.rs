@@ -175,6 +175,7 @@ pub(super) fn read(
         compose_inputs: Default::default(),
         app_variables: Vec::new(),
         app_aliases: BTreeMap::new(),
+        cluster_peers: Default::default(),
         templates: env.templates,
         labels: labels.unwrap_or_default(),
         host_selector: read_host_selector(table, problems),

@@ -249,6 +249,9 @@ pub struct ServiceSpec {
     /// The aliases that its instances and jobs resolve, each with its service. Control fills this in.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub app_aliases: BTreeMap<String, crate::ServiceName>,
+    /// The app's other services that may form a cluster with it. Control fills this in.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cluster_peers: BTreeSet<crate::ServiceName>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.

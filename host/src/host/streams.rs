@@ -27,7 +27,7 @@ impl HostView {
         let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let shown = board.iter().find(|(id, _)| id.as_str() == instance).map(|(_, shown)| shown);
         let shown = shown.ok_or("it is not on its host any more")?;
-        if shown.view.asleep {
+        if shown.view.asleep && !shown.view.holding {
             return Err("it sleeps: the next request wakes it".to_owned());
         }
         if shown.view.terminal {

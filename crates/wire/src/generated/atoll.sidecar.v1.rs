@@ -137,6 +137,9 @@ pub struct IsolatedNetwork {
     /// As in `Placement`.
     #[prost(bool, tag = "7")]
     pub has_service_address: bool,
+    /// The app's other services that may form a cluster with this one.
+    #[prost(string, repeated, tag = "8")]
+    pub cluster_peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {

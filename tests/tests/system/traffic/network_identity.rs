@@ -322,3 +322,21 @@ fn a_cluster_keeps_its_addresses_through_a_restore_and_its_quorum_while_a_host_i
     assert!(refused.code != 0 && refused.stderr.contains("Wait for the host"), "{refused:?}");
     assert_eq!(confirmed.code, 0, "{confirmed:?}");
 }
+
+#[test]
+fn members_that_are_replaced_together_meet_on_their_main_port() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let keys = |peer: &str| {
+        let probe = format!("import urllib.request as r; r.urlopen('http://{peer}:4000', timeout=2)");
+        format!(
+            "port = 4000\nprotocol = 'tcp'\nvolume = [{{ name = 'data' }}]\nrelease.strategy = 'immediate'\n\
+             min_healthy_time = '1s'\ncheck = [{{ kind = 'exec', run = ['python3', '-c', {probe:?}], timeout = '10s' }}]"
+        )
+    };
+    let services = [("a", ":4000", &*keys("b")), ("b", ":4000", &*keys("a"))];
+    for round in ["one", "two"] {
+        deploy(&platform, "pair", &services, &format!("[env]\nROUND = '{round}'"));
+    }
+    assert_eq!(evaluate(&platform, "pair/a", "os.environ['ROUND']"), "two");
+}
