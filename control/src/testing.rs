@@ -245,7 +245,9 @@ pub(crate) fn node(name: &str, region: &str, role: Role) -> (NodeName, NodeSeen)
         alive: true,
         facts: NodeFacts {
             applied_version: u64::MAX,
-            features: [Feature::VOLUME_SIZES.0, "network-identity"].map(str::to_owned).into(),
+            features: [Feature::VOLUME_SIZES.0, "network-identity", "program-disk-limit"]
+                .map(str::to_owned)
+                .into(),
             ..NodeFacts::default()
         },
         written_ms: 1,

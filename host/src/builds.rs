@@ -7,7 +7,7 @@ mod upload;
 
 use crate::builder::{BuilderOutcome, LIST_FILE, OUTCOME_FILE, WORK_FOLDER};
 use crate::config::{BuildsConfig, Config};
-use crate::disk::DiskSpace;
+use crate::disk::{DiskSpace, ephemeral};
 use crate::folder_usage::disk_usage;
 use atoll_bundle::{LIST_BYTES_MAX, List, ListError, open_below};
 use atoll_model::build::BuildOrder;
@@ -40,6 +40,8 @@ pub(crate) struct BuildJob {
     pub(crate) order: BuildOrder,
     /// The job's own folder, with its source and its temporary files.
     pub(crate) folder: PathBuf,
+    /// The limit of that folder, and of its cache, if its organization has a quota of disk.
+    pub(crate) limit_bytes: Option<u64>,
 }
 
 /// Why a build has no result. The messages are for the app's developer.
@@ -52,6 +54,11 @@ pub(crate) enum BuildError {
     Time(u64),
     #[error("it wrote more than {}, the host's limit (`host.builds.disk_bytes`)", format_size(*.0))]
     Disk(u64),
+    #[error(
+        "its cache has filled its {}, which is half of the organization's quota of disk: ask the operator for more",
+        format_size(*.0)
+    )]
+    Quota(u64),
     #[error("the host's disk is full")]
     DiskFull,
     #[error("it needed more than {} of memory, the host's limit (`host.builds.memory_bytes`)", format_size(*.0))]
@@ -149,7 +156,10 @@ impl Builds {
 
     async fn measure(&self, job: &BuildJob) -> u64 {
         let (caches, job) = (self.caches.clone(), job.clone());
-        let measure = move || caches.measure(&job.order).saturating_add(disk_usage(&job.folder));
+        let own = move |folder: &Path| {
+            ephemeral::image(folder).allocated_bytes().unwrap_or_else(|| disk_usage(folder))
+        };
+        let measure = move || caches.measure(&job.order).saturating_add(own(&job.folder));
         tokio::task::spawn_blocking(measure).await.unwrap_or_default()
     }
 
@@ -168,8 +178,16 @@ impl Builds {
             }
         };
         let (delivered, bytes) = tokio::join!(delivered, self.measure(job));
+        let is_full = atoll_process::files::blocking(|| self.caches.is_full(&job.order));
+        let delivered = match (delivered, job.limit_bytes) {
+            (Err(BuildError::Step(_) | BuildError::NoOutcome), Some(bytes)) if is_full => {
+                Err(BuildError::Quota(bytes))
+            }
+            (delivered, _) => delivered,
+        };
         // The next build needs room beside the cache.
-        if bytes > self.config.disk_bytes / 2 || matches!(delivered, Err(BuildError::DiskFull)) {
+        let room_bytes = self.config.disk_bytes.min(job.limit_bytes.unwrap_or(u64::MAX));
+        if is_full || bytes > room_bytes / 2 || matches!(delivered, Err(BuildError::DiskFull)) {
             let (caches, name) = (self.caches.clone(), job.order.cache.clone());
             let removed = tokio::task::spawn_blocking(move || {
                 caches.discard(&name).and_then(|()| caches.remove_discarded())
@@ -178,8 +196,13 @@ impl Builds {
                 tracing::warn!(job = %job.id, %cause, "the cache of a build could not be removed");
             }
         }
-        if let Err(BuildError::Time(_) | BuildError::Disk(_) | BuildError::DiskFull | BuildError::Memory(_)) =
-            delivered
+        if let Err(
+            BuildError::Time(_)
+            | BuildError::Disk(_)
+            | BuildError::Quota(_)
+            | BuildError::DiskFull
+            | BuildError::Memory(_),
+        ) = delivered
         {
             self.over_limit.inc();
         }
@@ -230,7 +253,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let order = BuildOrder { cache: "a".to_owned(), ..BuildOrder::default() };
         let (cluster, id) = ("default/shop/atoll-build".parse().unwrap(), InstanceId::from_parts(1, 1));
-        let job = BuildJob { cluster, id, order, folder: top.path().join("job") };
+        let job = BuildJob { cluster, id, order, folder: top.path().join("job"), limit_bytes: None };
         let with = |builds| {
             let nowhere = tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
             Arc::new(Builds::new(
@@ -243,7 +266,7 @@ mod tests {
         let brief = with(BuildsConfig { timeout_ms: 1, ..BuildsConfig::default() });
         assert!(matches!(brief.exceeded_limit(&job).await, BuildError::Time(1)));
         let small = with(BuildsConfig { disk_bytes: 50_000, ..BuildsConfig::default() });
-        let cache = small.caches.open(&job.order).unwrap();
+        let cache = small.caches.open(&job.order, None).unwrap();
         std::fs::write(cache.join("file"), vec![1; 100_000]).unwrap();
         let exceeded = small.exceeded_limit(&job).await;
         assert!(matches!(small.finish(&job, Some(exceeded), None).await, Err(BuildError::Disk(50_000))));

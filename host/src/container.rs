@@ -15,6 +15,7 @@ mod fake_engine;
 mod frames;
 mod image;
 mod kept;
+mod layer;
 mod layout;
 mod libpod;
 mod monitor;
@@ -255,6 +256,10 @@ impl Containers {
         if let Some(cgroups) = &around.cgroups {
             request["HostConfig"]["CgroupParent"] = self.cgroup_driver.parent(&engine, cgroups).await?.into();
         }
+        let relocate = async || match &around.layer_folder {
+            Some(folder) => layer::relocate(&engine, name, folder).await,
+            None => Ok(()),
+        };
         let create = async {
             // The engines' inits are packages of their own. Podman misses it now, and Docker only at the start.
             let is_optional = spec.container.init.is_none() && request["HostConfig"]["Init"] == true;
@@ -273,6 +278,7 @@ impl Containers {
                 spec::add_tmp(&mut request["HostConfig"]);
                 replace(&engine, name, &request, first_id).await?;
             }
+            relocate().await?;
             let is_initialized = match engine.initialize(name).await {
                 // Podman has mounted its init first, and then the folder over it: it is a link to `/run`.
                 Err(error)
@@ -280,6 +286,7 @@ impl Containers {
                         && spec::rename_var_run(&mut request) =>
                 {
                     replace(&engine, name, &request, first_id).await?;
+                    relocate().await?;
                     engine.initialize(name).await?
                 }
                 result => result?,
@@ -296,19 +303,24 @@ impl Containers {
             // The engine may have been upgraded to one with another kind of network.
             *self.isolated_network.lock().await = None;
         }
-        created.map_err(ContainerError::Create)
+        created.map_err(|error| match error {
+            ContainerError::Engine(cause) => ContainerError::Create(cause),
+            other => other,
+        })
     }
 
-    /// Makes a volume fit for a container that is about to start. No other program may be using it.
+    /// Makes a volume fit for a container that is about to start. With `is_seeded`, a new one gets the image's files. No
+    /// other program may be using it.
     pub(crate) async fn adopt_volume(
         &self,
         name: &str,
-        (spec, image): (&ServiceSpec, &LocalImage),
+        image: &LocalImage,
         volume: &Mount,
+        is_seeded: bool,
         first_id: Option<u32>,
     ) -> Result<(), ContainerError> {
         let (new, used) = (volume.source.clone(), volume.source.clone());
-        if !spec.is_legacy_container() && blocking(move || seed::is_new(&new)).await? {
+        if is_seeded && blocking(move || seed::is_new(&new)).await? {
             seed::seed(&self.engine()?, &seed_name(name), &image.reference, volume).await?;
         }
         blocking(move || owners::shift(&used, first_id)).await

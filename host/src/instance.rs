@@ -5,6 +5,7 @@ mod adoption;
 mod build;
 mod calls;
 mod container;
+mod container_disk;
 mod context;
 mod data_watch;
 mod driver;

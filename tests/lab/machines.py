@@ -138,6 +138,10 @@ class Machine:
             until(f"{self.name} is off", self.remove_cgroups, 60, 0.05)
         self.wait_for_release()
 
+    def bypass_page_cache(self) -> None:
+        """Otherwise the disk acts as if it had gigabytes of write cache, all of which each flush waits for."""
+        run("losetup", "--direct-io=on", run("losetup", "--noheadings", "--output", "NAME", "--associated", self.disk).strip())
+
     def is_on_disk(self, descriptor: int) -> bool:
         """Guards the shutdown, which must never reach a file system of the host."""
         device = os.fstat(descriptor).st_dev

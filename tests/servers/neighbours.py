@@ -123,6 +123,20 @@ def container_limits():
     assert "kept" in output, output
 
 
+def disk_quota():
+    """With a quota, neither a container nor the build of its image can take the disk, even for a moment."""
+    atoll("orgs create initech")
+    rig.write(rig.SHARE / "initech.token", atoll("tokens api create developer --role deploy --org initech").strip())
+    atoll("orgs quota initech --disk 400MiB --default-disk 20MiB")
+    deploy("initech", "cell", CONTAINER)
+    before = free_mebibytes()
+    output = atoll("exec cell/web -- busybox fallocate -l 900G /log 2>&1 || true", "initech")
+    assert "No space left" in output and before - free_mebibytes() < 100, output
+    rig.write(rig.SHARE / "initech/cell/Dockerfile", DOCKERFILE + 'RUN ["busybox", "fallocate", "-l", "900G", "/log"]\n')
+    output = atoll("deploy -f cell/atoll.toml 2>&1 || true", "initech")
+    assert "No space left" in output and before - free_mebibytes() < 400, output
+
+
 def free_mebibytes():
     return int(server(f"df -m --output=avail {DATA}").split()[-1])
 
@@ -237,6 +251,7 @@ def drill(*first_steps):
 
 def neighbours():
     rig.rent("fra", ADDRESS)
+    rig.machine("fra").bypass_page_cache()
     devices = ["c /dev/loop-control 0600 - - - 10:237", *(f"b /dev/loop{number} 0600 - - - 7:{number}" for number in range(256))]
     rig.write(rig.root("fra") / "etc/tmpfiles.d/loop.conf", "\n".join(devices))
     on("fra", "systemd-tmpfiles --create loop.conf; sync -f /")
@@ -246,6 +261,9 @@ def neighbours():
         builds()
         container_limits()
         flood("box", "/log", launcher="busybox")
+    with neighbour.writes_during("a quota of disk"):
+        server("rm -f /filler")
+        disk_quota()
     with neighbour.writes_during("deleted files"):
         deleted_files()
     with step("a power cut"):

@@ -98,6 +98,9 @@ pub(crate) struct QuotaArgs {
     /// The sum of `resources.cpu` over all instances
     #[arg(long, value_name = "CPUS")]
     pub cpu: Option<String>,
+    /// The sum of `resources.disk` over all instances; it limits each build too
+    #[arg(long, value_name = "SIZE")]
+    pub disk: Option<String>,
     /// The sum of `size` over all volumes, including those that no instance has
     #[arg(long, value_name = "SIZE")]
     pub volumes: Option<String>,

@@ -14,7 +14,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 /// Each quota's flag, and its name in the API.
-const QUOTAS: [(&str, &str); 15] = [
+const QUOTAS: [(&str, &str); 16] = [
     ("apps", "apps"),
     ("instances", "instances"),
     ("domains", "domains"),
@@ -23,6 +23,7 @@ const QUOTAS: [(&str, &str); 15] = [
     ("requests", "requests"),
     ("memory", "memory_bytes"),
     ("cpu", "cpu_millis"),
+    ("disk", "disk_bytes"),
     ("volumes", "volume_bytes"),
     ("backups", "backup_bytes"),
     ("default-memory", "default_memory_bytes"),
@@ -42,6 +43,7 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         args.requests,
         args.memory,
         args.cpu,
+        args.disk,
         args.volumes,
         args.backups,
         args.default_memory,
@@ -112,6 +114,7 @@ fn read(flag: &str, text: &str) -> Outcome<Value> {
         _ if text == "none" => Ok(Value::Null),
         "bundles"
         | "memory"
+        | "disk"
         | "volumes"
         | "backups"
         | "default-memory"

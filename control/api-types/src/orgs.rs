@@ -84,6 +84,9 @@ pub struct Quotas {
     /// The same for `resources.cpu`, in thousandths of a processor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_millis: Option<u64>,
+    /// The same for `resources.disk`. Each build may use as much again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<u64>,
     /// The `resources.memory` of services that are deployed without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_memory_bytes: Option<u64>,
@@ -130,6 +133,7 @@ pub struct QuotaUsage {
     pub addresses: u64,
     pub memory_bytes: u64,
     pub cpu_millis: u64,
+    pub disk_bytes: u64,
     pub volume_bytes: u64,
     pub backup_bytes: u64,
 }

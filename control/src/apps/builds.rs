@@ -11,7 +11,8 @@ use atoll_api_types::builds::BuildRequest;
 use atoll_bundle::Digest;
 use atoll_model::build::{BuildOrder, SERVICE};
 use atoll_model::{
-    AppName, ClusterName, InstanceId, NodeName, OrgName, RegionName, RevisionId, Role, SecretName,
+    AppName, ClusterName, ContainerSpec, InstanceId, NodeName, OrgName, RegionName, RevisionId, Role,
+    SecretName,
 };
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -62,12 +63,15 @@ pub(crate) fn describe(
     let cache = hash(json!([org, store.get::<Org>(org.as_str()).map(|org| org.id), app]));
     let docker_hub_mirror = docker_hub_mirror.filter(|_| recipe.makes_image).cloned();
     let order = BuildOrder { recipe, cache, is_fresh: request.rebuild, docker_hub_mirror };
+    let quotas = super::quotas::of(store.get::<OrgQuotas>(org.as_str()));
+    let (least, most) = ContainerSpec::SIZE_BYTES.into_inner();
     Ok(JobBuild {
         service: request.service.clone(),
         key,
         source: request.source.clone(),
         order,
-        microvm: store.get::<OrgQuotas>(org.as_str()).is_some_and(|stored| stored.quotas.require_microvms),
+        microvm: quotas.require_microvms,
+        disk_bytes: quotas.disk_bytes.map(|bytes| (bytes / 2).clamp(least, most)),
         result: None,
     })
 }

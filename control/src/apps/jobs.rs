@@ -180,6 +180,7 @@ fn spec_of_build(build: &JobBuild) -> ServiceSpec {
         bundle: Some(build.source.clone()),
         built: Some(BuiltFiles::default()),
         microvm: build.microvm,
+        container: atoll_model::ContainerSpec { disk_bytes: build.disk_bytes, ..Default::default() },
         secrets: build.order.recipe.secrets.iter().map(variable).collect(),
         ..ServiceSpec::default()
     }

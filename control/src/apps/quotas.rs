@@ -10,7 +10,7 @@ use crate::apps::routes::{hosts_of, selected_by};
 use crate::state::store::objects::{App, Domain, Job, OrgQuotas, Quotas, Revision, Service};
 use crate::state::store::{Change, StoreError};
 use atoll_model::tag::PLATFORM_OWNER;
-use atoll_model::{AppName, ClusterName, HostSpec, Kind, OrgName, Resources, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, HostSpec, Kind, OrgName, ServiceName, ServiceSpec};
 use atoll_wire::record::RequestQuota;
 use std::collections::BTreeMap;
 
@@ -93,9 +93,11 @@ pub(crate) fn check_deploy(
         )
     };
     check(org.as_str(), "instances", quotas.instances, || usage(&most_instances))?;
-    for (what, most, measure) in
-        [("memory", quotas.memory_bytes, memory as fn(&ServiceSpec) -> u64), ("cpu", quotas.cpu_millis, cpu)]
-    {
+    for (what, most, measure) in [
+        ("memory", quotas.memory_bytes, memory as fn(&ServiceSpec) -> u64),
+        ("cpu", quotas.cpu_millis, cpu),
+        ("disk", quotas.disk_bytes, disk),
+    ] {
         check(org.as_str(), what, most, || usage(&measure))?;
         // Programs without a limit could use any amount.
         check(org.as_str(), what, most.map(|_| 0), || {
@@ -117,18 +119,19 @@ pub(crate) fn check_deploy(
 /// can run beside instances that fill it. A single job always may.
 pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQuota> {
     let quotas = of(change.get(org.as_str()));
-    let usage = |measure: fn(Resources) -> Option<u64>| {
+    let usage = |measure: fn(&ServiceSpec) -> Option<u64>| {
         let jobs = change
             .list::<Job>(&format!("{org}/"))
             .into_iter()
             .filter(|job| job.end.is_none() && job.due_ms.is_none() && job.deploy.is_none());
         let revisions =
             jobs.filter_map(|job| change.get_raw::<Revision>(&Revision::tail(&job.cluster, &job.revision)));
-        let amounts = revisions.filter_map(|revision| measure(revision.spec.resources));
+        let amounts = revisions.filter_map(|revision| measure(&revision.spec));
         amounts.fold((0, 0), |(largest, sum), amount| (amount.max(largest), amount.saturating_add(sum)))
     };
-    check(org.as_str(), "memory", quotas.memory_bytes, || usage(|limits| limits.memory_bytes))?;
-    check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|limits| limits.cpu_millis.map(u64::from)))
+    check(org.as_str(), "memory", quotas.memory_bytes, || usage(|spec| spec.resources.memory_bytes))?;
+    check(org.as_str(), "disk", quotas.disk_bytes, || usage(|spec| spec.container.disk_bytes))?;
+    check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|spec| spec.resources.cpu_millis.map(u64::from)))
 }
 
 /// Gives the organization's default `resources` to the services that have none, and `microvm` if it must use those.
@@ -139,7 +142,7 @@ pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, 
         if quotas.require_microvms && !std::mem::replace(&mut spec.microvm, true) {
             warnings.push(format!("`{name}` gets `microvm = true`, which the organization requires"));
         }
-        let has_disk = spec.image.is_none() || spec.container.is_writable();
+        let has_disk = spec.image.is_none() || spec.container.is_writable() || quotas.disk_bytes.is_some();
         let applied = [
             ("memory", fill(&mut spec.resources.memory_bytes, quotas.default_memory_bytes)),
             ("cpu", fill(&mut spec.resources.cpu_millis, quotas.default_cpu_millis).map(u64::from)),
@@ -207,6 +210,10 @@ pub(crate) fn memory(spec: &ServiceSpec) -> u64 {
 
 pub(crate) fn cpu(spec: &ServiceSpec) -> u64 {
     most_programs(spec).saturating_mul(spec.resources.cpu_millis.map_or(0, u64::from))
+}
+
+pub(crate) fn disk(spec: &ServiceSpec) -> u64 {
+    most_programs(spec).saturating_mul(spec.container.disk_bytes.unwrap_or(0))
 }
 
 pub(crate) fn outside_microvms(spec: &ServiceSpec) -> u64 {

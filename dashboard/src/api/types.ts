@@ -2273,6 +2273,7 @@ export type QuotaUsage = {
   backup_bytes: number;
   bundle_bytes: number;
   cpu_millis: number;
+  disk_bytes: number;
   domains: number;
   instances: number;
   memory_bytes: number;
@@ -2311,6 +2312,8 @@ export type Quotas = {
   default_memory_bytes?: number | null;
   /** The `size` of new volumes that are deployed without one. */
   default_volume_bytes?: number | null;
+  /** The same for `resources.disk`. Each build may use as much again. */
+  disk_bytes?: number | null;
   /** Custom domains, over all apps. */
   domains?: number | null;
   /** The sum of `max` over all services and regions. */
@@ -2951,6 +2954,8 @@ export type ServiceSpec = {
   catalogs?: Catalog[];
   /** Health checks. Without any, the port must accept connections; without a port, the program must run. */
   checks: Check[];
+  /** The app's other services that may form a cluster with it. Control fills this in. */
+  cluster_peers?: ServiceName[];
   /** The variables whose values were filled into its Compose file, and its optional `env_file`s as `file:PATH`. A later deploy of that file must have them too. */
   compose_inputs?: string[];
   /** How its container is set up. */

@@ -12,6 +12,7 @@
     ["instances", "Instances at most", count],
     ["memory_bytes", "Memory", bytes],
     ["cpu_millis", "CPUs", (millis) => count(millis && millis / 1000)],
+    ["disk_bytes", "Files outside volumes", bytes],
     ["volume_bytes", "Volumes", bytes],
     ["backup_bytes", "Backups", bytes],
     ["domains", "Custom domains", count],

@@ -97,7 +97,8 @@ pub(super) fn enter() -> io::Result<BuilderTask> {
 fn give_folders(task: &BuilderTask, first_id: u32) -> io::Result<()> {
     // A build can leave links in its cache, so root opens nothing below that folder.
     if fs::metadata(&task.cache)?.uid() != first_id {
-        remove_tree(&task.cache)?;
+        // It may be the mount point of a disk image.
+        fs::read_dir(&task.cache)?.try_for_each(|entry| remove_tree(&entry?.path()))?;
         private_dir(&task.cache)?;
         lchown(&task.cache, Some(first_id), Some(first_id))?;
     }

@@ -1,5 +1,7 @@
 //! The caches of builds: a folder for each app, below `builds/` in the data folder.
 
+use crate::disk::DiskSpace;
+use crate::disk::image::{DiskImage, Provisioning};
 use crate::folder_usage::disk_usage;
 use atoll_bundle::remove_tree;
 use atoll_model::build::BuildOrder;
@@ -11,6 +13,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 const UNUSED_KEPT: Duration = Duration::from_secs(14 * 24 * 3_600);
+/// The builders' folders in a cache. The app's commands can write into theirs, so podman has another one.
+const IMAGES: &str = "images";
+const COMMANDS: &str = "commands";
 /// The file with a cache's size in bytes. Its time is that of the last use.
 const SIZE_FILE: &str = "size";
 /// Prefix of folders that wait for their removal.
@@ -29,24 +34,48 @@ impl BuildCaches {
         Self { root, bytes_max, evicted }
     }
 
-    /// The builder's folder. The app's commands can write into theirs, so podman has another one.
+    /// The builder's folder.
     pub(crate) fn folder(&self, order: &BuildOrder) -> PathBuf {
-        self.root.join(&order.cache).join(if order.recipe.makes_image { "images" } else { "commands" })
+        self.root.join(&order.cache).join(if order.recipe.makes_image { IMAGES } else { COMMANDS })
     }
 
-    /// Creates the builder's folder if it is missing.
-    pub(crate) fn open(&self, order: &BuildOrder) -> io::Result<PathBuf> {
-        let folder = self.folder(order);
+    /// Creates the builder's folder if it is missing. With a limit, it is in a disk image.
+    pub(crate) fn open(&self, order: &BuildOrder, limit_bytes: Option<u64>) -> io::Result<PathBuf> {
+        let image = DiskImage::at(self.folder(order));
         private_dir(&self.root)?;
         private_dir(&self.root.join(&order.cache))?;
-        private_dir(&folder)?;
-        Ok(folder)
+        // Two builds of an app may start together.
+        let lock = fs::File::open(self.root.join(&order.cache))?;
+        lock.lock()?;
+        let is_usable =
+            |bytes| image.has_size(bytes) && image.mount(Provisioning::Thin).is_ok() && !image.has_failed();
+        if !limit_bytes.is_some_and(is_usable) {
+            image.remove()?;
+            if let Some(bytes) = limit_bytes {
+                remove_tree(&image.folder)?;
+                image.create(bytes, Provisioning::Thin)?;
+            }
+        }
+        private_dir(&image.folder)?;
+        Ok(image.folder)
+    }
+
+    /// Whether the image of a build's cache has next to no room.
+    pub(super) fn is_full(&self, order: &BuildOrder) -> bool {
+        let image = DiskImage::at(self.folder(order));
+        image.exists()
+            && DiskSpace::of(&image.folder).is_ok_and(|space| space.free_bytes < space.total_bytes / 16)
+    }
+
+    fn images(&self, name: &str) -> [DiskImage; 2] {
+        [IMAGES, COMMANDS].map(|folder| DiskImage::at(self.root.join(name).join(folder)))
     }
 
     /// Measures an app's cache, and notes its size and its use.
     pub(super) fn measure(&self, order: &BuildOrder) -> u64 {
         let folder = self.root.join(&order.cache);
-        let bytes = disk_usage(&folder);
+        let usage = |image: DiskImage| image.allocated_bytes().unwrap_or_else(|| disk_usage(&image.folder));
+        let bytes = self.images(&order.cache).map(usage).into_iter().fold(0, u64::saturating_add);
         // Without the note, it is the first to be removed.
         let _noted = write_atomic(&folder.join(SIZE_FILE), bytes.to_string().as_bytes(), 0o600).is_ok();
         bytes
@@ -84,10 +113,10 @@ impl BuildCaches {
 
     pub(crate) fn remove_discarded(&self) -> io::Result<()> {
         let names = self.names()?;
-        names
-            .iter()
-            .filter(|name| name.starts_with(DISCARDED))
-            .try_for_each(|name| remove_tree(&self.root.join(name)))
+        names.iter().filter(|name| name.starts_with(DISCARDED)).try_for_each(|name| {
+            self.images(name).iter().try_for_each(DiskImage::remove)?;
+            remove_tree(&self.root.join(name))
+        })
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
@@ -110,7 +139,7 @@ mod tests {
             (BuildCaches::new(top.path().join("builds"), 250_000, Counter::default()), SystemTime::now());
         for (name, age_s) in [("a", 10), ("b", 30), ("c", 20)] {
             let order = BuildOrder { cache: name.to_owned(), ..BuildOrder::default() };
-            fs::write(caches.open(&order).unwrap().join("file"), vec![1; 100_000]).unwrap();
+            fs::write(caches.open(&order, None).unwrap().join("file"), vec![1; 100_000]).unwrap();
             assert!(caches.measure(&order) >= 100_000);
             let note = fs::File::open(caches.root.join(name).join(SIZE_FILE)).unwrap();
             note.set_modified(now - Duration::from_secs(age_s)).unwrap();

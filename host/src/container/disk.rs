@@ -1,7 +1,6 @@
 //! Measures what a container has written outside its volumes.
 //!
-//! Engines limit that only on XFS with project quotas. So it is measured again and again, as Kubernetes does for
-//! ephemeral storage.
+//! A layer that is not [in a disk image](super::layer) is measured again and again, as Kubernetes does for ephemeral storage.
 
 use super::engine::Engine;
 use crate::folder_usage::complete_usage;

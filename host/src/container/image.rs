@@ -16,6 +16,7 @@ pub(crate) struct ImageConfig {
     cmd: Option<Vec<String>>,
     env: Option<Vec<String>>,
     exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
+    volumes: Option<BTreeMap<String, serde_json::Value>>,
     healthcheck: Option<ImageHealthcheck>,
     /// Whether the engine stores it with the driver `vfs`.
     #[serde(skip)]
@@ -36,6 +37,11 @@ impl ImageConfig {
                 config.healthcheck.or_else(|| Deserialize::deserialize(&own["Healthcheck"]).ok());
         }
         Ok(config)
+    }
+
+    /// The paths of its `VOLUME`s.
+    pub(crate) fn volumes(&self) -> Vec<String> {
+        self.volumes.iter().flat_map(BTreeMap::keys).cloned().collect()
     }
 
     /// Whether its `ENV` has the variable.

@@ -42,6 +42,8 @@ pub(crate) struct ContainerEnvironment {
     pub hostname: Option<String>,
     /// The control groups of its organization, if the host can make them.
     pub cgroups: Option<crate::cgroups::OrgCgroups>,
+    /// The folder for its writable layer; `None`: the engine's.
+    pub layer_folder: Option<PathBuf>,
 }
 
 /// A folder or a file that a container shares with its host.

@@ -5,8 +5,8 @@ use crate::folder_usage::{changed_since, disk_usage};
 use crate::state::InstanceRecord;
 use atoll_bundle::remove_tree;
 use atoll_process::files::private_dir;
+use std::fmt::Display;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub(crate) const FILES: &str = "files";
@@ -45,9 +45,7 @@ impl EphemeralStorage {
         let failure =
             uses_images.then(|| image(&self.folder).create(limit_bytes, Provisioning::Thin).err()).flatten();
         private_dir(&self.root())?;
-        Ok(failure.map(|cause| {
-            format!("it is killed beyond its `resources.disk`, instead of getting an error: {cause}")
-        }))
+        Ok(failure.map(measured_warning))
     }
 
     /// Frees the space, after the program has ended.
@@ -63,14 +61,19 @@ impl EphemeralStorage {
 
     /// The space that a restart would free: the deployed files don't count.
     pub(crate) fn written_bytes(&self, instance: &InstanceRecord) -> u64 {
-        let deployed_bytes = instance.spec.bundle.as_ref().map_or(0, |bundle| bundle.size);
-        let own_bytes = match image(&self.folder).file.metadata() {
-            Ok(metadata) => (metadata.blocks() * 512).saturating_sub(deployed_bytes),
-            Err(_) => changed_since(&self.root().join(FILES), instance.started_ms)
+        let deployed = instance.spec.bundle.as_ref().filter(|_| instance.spec.image.is_none());
+        let own_bytes = match image(&self.folder).allocated_bytes() {
+            Some(bytes) => bytes.saturating_sub(deployed.map_or(0, |bundle| bundle.size)),
+            None => changed_since(&self.root().join(FILES), instance.started_ms)
                 .saturating_add(disk_usage(&self.temporary())),
         };
         own_bytes.saturating_add(disk_usage(&self.folder.join(JOB_VOLUMES)))
     }
+}
+
+/// Says that a limit is not enforced by an image.
+pub(crate) fn measured_warning(cause: impl Display) -> String {
+    format!("it is killed beyond its `resources.disk`, instead of getting an error: {cause}")
 }
 
 /// The image that an instance's folder may have.

@@ -73,6 +73,16 @@ impl DiskImage {
         self.geometry().map(|geometry| geometry.size_bytes)
     }
 
+    /// Whether it was made for this size. Unlike its attribute, the length of its file is out of a tenant's reach.
+    pub(crate) fn has_size(&self, size_bytes: u64) -> bool {
+        self.file.metadata().is_ok_and(|file| file.len() == Geometry::new(size_bytes).file_bytes())
+    }
+
+    /// The space that it takes on the host's disk; `None` for a plain folder.
+    pub(crate) fn allocated_bytes(&self) -> Option<u64> {
+        self.file.metadata().ok().map(|file| file.blocks() * 512)
+    }
+
     /// Whether the host could not add its own files. Unlike blocks, inodes have no reserve for root.
     pub(crate) fn lacks_inodes(&self) -> bool {
         self.exists() && rustix::fs::statvfs(&self.folder).is_ok_and(|disk| disk.f_ffree < 2)
@@ -85,15 +95,16 @@ impl DiskImage {
             && removexattr(&self.folder, ABSENT_ATTRIBUTE) == Err(Errno::ROFS)
     }
 
+    /// Whether a thick image has lost some of its space.
+    pub(crate) fn has_holes(&self) -> bool {
+        self.geometry()
+            .zip(self.allocated_bytes())
+            .is_some_and(|(geometry, bytes)| bytes < geometry.file_bytes())
+    }
+
     /// Takes the space of a thick image again where it has holes: `fstrim` punches them through the loop device.
     pub(crate) fn reallocate(&self) -> io::Result<()> {
-        let (geometry, allocated) =
-            (self.geometry().ok_or(io::ErrorKind::NotFound)?, self.file.metadata()?.blocks() * 512);
-        if allocated < geometry.file_bytes() {
-            self.allocate(geometry)
-        } else {
-            self.open_with_room(geometry).map(drop)
-        }
+        self.geometry().filter(|_| self.has_holes()).map_or(Ok(()), |geometry| self.allocate(geometry))
     }
 
     /// Makes an empty image and mounts it. A failure leaves nothing behind.
@@ -228,13 +239,17 @@ pub(crate) fn is_mount_point(folder: &Path) -> bool {
 pub fn mounts_below(data_dir: &Path) -> Vec<PathBuf> {
     let children =
         |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let folders = children(data_dir.join("volumes"))
-        .chain(children(crate::state::instances_dir(data_dir)).flat_map(children));
+    let folders = children(data_dir.join("volumes")).chain(
+        [crate::state::instances_dir(data_dir), data_dir.join("builds")]
+            .into_iter()
+            .flat_map(children)
+            .flat_map(children),
+    );
     folders.filter(|folder| is_mount_point(folder) && DiskImage::at(folder.clone()).exists()).collect()
 }
 
 /// The node's unit has no loop devices, and neither the container engine nor its next run would see its mounts.
-fn run_unconfined(program: &str, arguments: &[&dyn AsRef<OsStr>]) -> io::Result<()> {
+pub(crate) fn run_unconfined(program: &str, arguments: &[&dyn AsRef<OsStr>]) -> io::Result<()> {
     let arguments = arguments.iter().map(|argument| argument.as_ref());
     match crate::systemd::transient_service("a disk image") {
         Some(mut service) => {

@@ -144,7 +144,7 @@ fn measure_volumes(context: &HostContext) -> Option<Vec<VolumeUsage>> {
         let set = entry.set.parse().ok()?;
         let image = volumes.image_of(&set);
         // Volumes without an instance keep their reservation too. An instance warns of a failure.
-        let _is_folder_or_has_holes = image.reallocate().is_err();
+        let _has_no_room = volumes.reallocate(&set).is_err();
         Some(VolumeUsage {
             set,
             cluster: entry.cluster,

@@ -25,7 +25,13 @@ pub(super) struct BuildState {
 impl Instance {
     fn build_job(&self) -> Option<BuildJob> {
         let (cluster, id) = (self.saved.cluster.clone(), self.saved.instance.clone());
-        Some(BuildJob { cluster, id, order: self.saved.build.clone()?, folder: self.folder.clone() })
+        Some(BuildJob {
+            cluster,
+            id,
+            order: self.saved.build.clone()?,
+            folder: self.folder.clone(),
+            limit_bytes: self.saved.spec.container.disk_bytes,
+        })
     }
 
     /// The command that builds; `None` if this is no build. Nothing of the tenant is in its environment.
@@ -33,7 +39,8 @@ impl Instance {
         let Some(job) = self.build_job() else { return Ok(None) };
         let (context, has_sandbox) = (&self.context, self.context.runtime.sandboxes.is_on);
         let (builds, order) = (Arc::clone(&context.storage.builds), job.order.clone());
-        let cache = tokio::task::spawn_blocking(move || builds.caches.open(&order)).await;
+        let limit_bytes = job.limit_bytes.filter(|_| context.config.hard_disk_limits);
+        let cache = tokio::task::spawn_blocking(move || builds.caches.open(&order, limit_bytes)).await;
         let cache = cache.map_err(|cause| cause.to_string())?;
         let first_user_id = match job.order.recipe.makes_image {
             true => context

@@ -1,5 +1,6 @@
 //! The container of an instance whose service has an image.
 
+use super::container_disk::{self, ContainerDisk};
 use super::start_error::StartError;
 use super::volumes::MountProgress;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
@@ -22,7 +23,7 @@ use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::Method;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,6 +33,7 @@ use tokio::sync::watch;
 
 /// The file in which the shim reports a kill at the memory limit. The program can write to the output, but not here.
 pub(super) const OOM_FILE: &str = "oom-kill";
+const HOSTNAME_PATH: &str = "/etc/hostname";
 /// How long the sidecar may take to open its ports in a container.
 const LISTENS_WAIT: Duration = Duration::from_secs(20);
 /// Maximum paths of an image that are reported, and the length of each: the instance's record is small.
@@ -78,6 +80,8 @@ pub(super) struct ContainerFacts {
     lacks_init: bool,
     folders: Vec<PathBuf>,
     anonymous_volumes: BTreeMap<PathBuf, PathBuf>,
+    /// Why its `resources.disk` is only measured.
+    disk_warning: Option<String>,
     guest: Option<GuestContainer>,
 }
 
@@ -120,6 +124,7 @@ impl Instance {
         (saved.port, saved.ephemeral_paths, saved.lacks_init) =
             (facts.port, facts.ephemeral_paths, facts.lacks_init);
         (saved.container_folders, saved.anonymous_volumes) = (facts.folders, facts.anonymous_volumes);
+        saved.disk_warning = facts.disk_warning.or_else(|| saved.disk_warning.take());
         self.program.guest = facts.guest;
         saved.image_check = facts.check.filter(|_| !saved.is_job);
         self.checks = super::checks_of(saved);
@@ -147,7 +152,7 @@ impl Instance {
             command.arg("--memory-bytes").arg(bytes.to_string());
         }
         let container = &self.saved.spec.container;
-        if let Some(bytes) = container.disk_limit_bytes() {
+        if let Some(bytes) = self.measured_container_bytes() {
             command.arg("--disk-bytes").arg(bytes.to_string());
         }
         if let Some(signal) = &container.stop_signal {
@@ -157,6 +162,12 @@ impl Instance {
         command.env_clear().envs(&self.context.runtime.base_environment);
         command.env(INSTANCE_VARIABLE, self.saved.instance.as_str());
         Ok(command)
+    }
+
+    /// The limit of the container's files, unless a disk image enforces it.
+    fn measured_container_bytes(&self) -> Option<u64> {
+        let limit = self.saved.spec.container.disk_limit_bytes();
+        limit.filter(|_| !container_disk::has_hard_limit(&self.folder, &self.saved))
     }
 
     /// Tells the sidecar in whose network the instance is.
@@ -216,7 +227,9 @@ impl Plan {
         for volume in
             self.mounts.iter().filter(|volume| self.spec.shared_volumes.is_empty() && is_selected(volume))
         {
-            let adopted = containers.adopt_volume(&name, (&self.spec, image), volume, first_id).await;
+            let adopted = containers
+                .adopt_volume(&name, image, volume, !self.spec.is_legacy_container(), first_id)
+                .await;
             adopted.map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -266,25 +279,71 @@ impl Plan {
             self.adopt_volumes(&image, first_id, is_selected).await?;
         }
         drop(lock);
+        let disk = self.create_disk(&image, &mut around, first_id).await?;
         let created = containers.create(&name, (&self.spec, &image), around, first_id).await;
         let created = created?;
         let engine = containers.engine().map_err(|error| error.to_string())?;
         let inspected = engine.ask(Method::GET, &format!("/containers/{name}/json"), None).await;
         let inspected = inspected.map_err(|error| error.to_string())?;
-        let ephemeral_paths = ephemeral_paths(&inspected, &self.spec);
-        let (layer, mut folders) = container::disk::writable_folders(&inspected);
-        folders.extend(layer);
+        let mut anonymous_volumes = container::disk::anonymous_volumes(&inspected);
+        anonymous_volumes
+            .extend(disk.volumes.iter().map(|one| (one.source.clone(), one.target.clone().into())));
+        let ephemeral_paths = ephemeral_paths(anonymous_volumes.values(), &self.spec);
+        let layer =
+            container::disk::writable_folders(&inspected).0.map(|layer| layer.read_link().unwrap_or(layer));
+        let folders = Vec::from_iter(anonymous_volumes.keys().cloned().chain(layer));
         let guest = match created.first {
             first if self.spec.microvm => Some(self.guest(&engine, &inspected, first.zip(first_id)).await?),
             Some(first) => self.wait_for_sidecar(first, say).await.map(|()| None)?,
             None => None,
         };
         let check = image.config.check(&self.spec);
-        let (lacks_init, anonymous_volumes) =
-            (created.lacks_init, container::disk::anonymous_volumes(&inspected));
-        let facts =
-            ContainerFacts { port, check, ephemeral_paths, lacks_init, folders, anonymous_volumes, guest };
+        let (lacks_init, disk_warning) = (created.lacks_init, disk.warning(&folders));
+        let facts = ContainerFacts {
+            port,
+            check,
+            ephemeral_paths,
+            lacks_init,
+            folders,
+            anonymous_volumes,
+            disk_warning,
+            guest,
+        };
         Ok(PreparedContainer { plan: self, image, first_id, facts, volumes })
+    }
+
+    /// Makes the disk image that the container may need, and adds its folders to `around`.
+    async fn create_disk(
+        &self,
+        image: &LocalImage,
+        around: &mut ContainerEnvironment,
+        first_id: Option<u32>,
+    ) -> Result<ContainerDisk, String> {
+        if !self.context.config.hard_disk_limits {
+            return Ok(ContainerDisk::default());
+        }
+        let (folder, spec, mounts) = (self.folder.clone(), self.spec.clone(), around.mounts.clone());
+        let declared = image.config.volumes();
+        let disk =
+            tokio::task::spawn_blocking(move || ContainerDisk::create(&folder, &spec, &declared, &mounts));
+        let disk = disk.await.map_err(|cause| cause.to_string())??;
+        let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
+        for volume in &disk.volumes {
+            containers
+                .adopt_volume(&name, image, volume, true, first_id)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        around.mounts.extend(disk.volumes.iter().cloned());
+        around.layer_folder.clone_from(&disk.folder);
+        // Docker's own file is writable, and on the host's disk.
+        let has_own = around.mounts.iter().any(|mount| mount.target == HOSTNAME_PATH);
+        if let Some(identity) = self.identity.as_ref().filter(|_| disk.folder.is_some() && !has_own) {
+            let source = identity.write_hostname(&self.folder);
+            let source = source.map_err(|cause| format!("its {HOSTNAME_PATH} can't be written: {cause}"))?;
+            around.mounts.push(Mount { source, target: HOSTNAME_PATH.to_owned(), is_writable: false });
+        }
+        Ok(disk)
     }
 
     /// `mapped` has the container's waiting process, and the host's id of its root.
@@ -415,6 +474,7 @@ impl Plan {
         let cgroups = tokio::task::spawn_blocking(move || cgroups.create().is_ok().then_some(cgroups)).await;
         Ok(ContainerEnvironment {
             cgroups: cgroups.ok().flatten(),
+            layer_folder: None,
             environment,
             mounts,
             cluster: self.cluster.to_string(),
@@ -424,18 +484,14 @@ impl Plan {
     }
 }
 
-/// Finds the anonymous volumes in the engine's facts about a container. They look persistent, and are removed with it.
-fn ephemeral_paths(facts: &Value, spec: &ServiceSpec) -> Vec<String> {
-    let mounts = facts["Mounts"].as_array().into_iter().flatten();
-    let anonymous = mounts.filter(|mount| mount["Type"] == "volume");
+/// The paths of a container's anonymous volumes that look persistent, and are removed with it.
+fn ephemeral_paths<'a>(anonymous: impl Iterator<Item = &'a PathBuf>, spec: &ServiceSpec) -> Vec<String> {
     // Nobody expects temporary files to stay.
-    let is_temporary =
-        |path: &str| ["/tmp", "/run", "/var/run"].iter().any(|top| Path::new(path).starts_with(top));
-    let is_volume =
-        |path: &str| spec.volumes.iter().any(|own| Path::new(&own.path_in_container()) == Path::new(path));
-    let paths = anonymous.filter_map(|mount| mount["Destination"].as_str());
-    let paths = paths.filter(|path| !is_temporary(path) && !is_volume(path));
-    paths.take(EPHEMERAL_PATHS_MAX).map(|path| path.chars().take(PATH_CHARS_MAX).collect()).collect()
+    let is_temporary = |path: &Path| ["/tmp", "/run", "/var/run"].iter().any(|top| path.starts_with(top));
+    let is_volume = |path: &Path| spec.volumes.iter().any(|own| Path::new(&own.path_in_container()) == path);
+    let paths = BTreeSet::from_iter(anonymous.filter(|path| !is_temporary(path) && !is_volume(path)));
+    let shorten = |path: &PathBuf| path.to_string_lossy().chars().take(PATH_CHARS_MAX).collect();
+    paths.into_iter().take(EPHEMERAL_PATHS_MAX).map(shorten).collect()
 }
 
 /// The container would see the host's root as `nobody`, and servers such as sshd refuse such files.
@@ -451,11 +507,14 @@ mod tests {
     #[test]
     fn only_anonymous_volumes_are_ephemeral() {
         let facts = json!({ "Mounts": [
-            { "Type": "bind", "Destination": "/volumes/data" },
-            { "Type": "volume", "Destination": "/var/lib/postgresql/data" },
-            { "Type": "volume", "Destination": "/run/postgresql" },
+            { "Type": "bind", "Source": "/a", "Destination": "/volumes/data" },
+            { "Type": "volume", "Source": "/b", "Destination": "/var/lib/postgresql/data" },
+            { "Type": "volume", "Source": "/c", "Destination": "/run/postgresql" },
         ]});
-        assert_eq!(ephemeral_paths(&facts, &ServiceSpec::default()), ["/var/lib/postgresql/data"]);
-        assert!(ephemeral_paths(&json!({}), &ServiceSpec::default()).is_empty());
+        let paths = |facts| {
+            ephemeral_paths(container::disk::anonymous_volumes(&facts).values(), &ServiceSpec::default())
+        };
+        assert_eq!(paths(facts), ["/var/lib/postgresql/data"]);
+        assert!(paths(json!({})).is_empty());
     }
 }

@@ -89,6 +89,8 @@ impl HostContext {
     pub(crate) async fn remove_container(&self, instance: &InstanceRecord) {
         if instance.spec.image.is_some() {
             self.runtime.containers.remove(&container::name(&instance.instance)).await;
+            let image = crate::disk::ephemeral::image(&self.folder_of(&instance.instance));
+            let _goes_with_the_folder = tokio::task::spawn_blocking(move || image.remove()).await;
         }
     }
 

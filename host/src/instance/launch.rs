@@ -67,7 +67,9 @@ impl Instance {
             if let Some(network) = network {
                 let pair = write_resolv_conf(&own_folder, &app)
                     .and_then(|_| {
-                        identity.iter().try_for_each(|identity| identity.write_hostname(&own_folder))
+                        identity
+                            .iter()
+                            .try_for_each(|identity| identity.write_hostname(&own_folder).map(drop))
                     })
                     .and_then(|()| UnixStream::pair());
                 let (ours, theirs) = pair.map_err(|cause| format!("its network can't be set up: {cause}"))?;

@@ -6,6 +6,7 @@ use crate::disk::DiskSpace;
 use crate::runtime_class::RuntimeClass;
 use crate::supervisor::Event;
 use crate::volumes::RESTORED_DUMP_FOLDER;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -67,7 +68,7 @@ impl Shortages {
 
 impl Instance {
     pub(super) async fn check_resources(&mut self) {
-        let image = self.saved.volumes.as_ref().map(|set| self.context.storage.volumes.image_of(set));
+        let (store, set) = (Arc::clone(&self.context.storage.volumes), self.saved.volumes.clone());
         let (cgroups, instance) = (self.cgroups(), self.saved.instance.clone());
         let class = self.saved.runtime_class();
         let container_pid =
@@ -75,9 +76,10 @@ impl Instance {
         let has_cgroup = class != RuntimeClass::Process;
         let volumes = self.volume_limits();
         let measurement = spawn_blocking(move || {
-            let image = image.filter(|image| image.size_bytes().is_some());
+            let image =
+                set.as_ref().map(|set| store.image_of(set)).filter(|image| image.size_bytes().is_some());
             let space = image.as_ref().and_then(|image| DiskSpace::of(&image.folder).ok());
-            let has_holes = image.as_ref().is_some_and(|image| image.reallocate().is_err());
+            let has_holes = set.is_some_and(|set| store.reallocate(&set).is_err());
             let faults = (image.is_some_and(|image| image.has_failed()), has_holes);
             let has_dump = volumes
                 .iter()

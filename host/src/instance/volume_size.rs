@@ -1,6 +1,7 @@
 //! Ends a program whose volume is full, before it fills the disk that others use too. It does not start again until the
 //! volume has room.
 
+use super::container_disk::has_hard_limit;
 use super::{Instance, saved_process};
 use crate::disk::{DiskPressure, ephemeral, preallocation};
 use crate::state::InstanceRecord;
@@ -41,7 +42,7 @@ impl Instance {
             includes_dump: false,
         };
         let mut limits = size::unenforced(self.volume_limits(), image.and_then(|image| image.size_bytes()));
-        if self.saved.spec.microvm && self.has_image() {
+        if self.saved.spec.microvm && self.has_image() && !has_hard_limit(&self.folder, &self.saved) {
             // No shim measures this container.
             let size_bytes =
                 self.saved.spec.container.disk_limit_bytes().or(Some(ContainerSpec::DISK_BYTES_DEFAULT));

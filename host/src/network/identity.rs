@@ -46,8 +46,9 @@ impl NetworkIdentity {
     }
 
     /// Writes the file from which a program's launcher takes the hostname. Blocks.
-    pub(crate) fn write_hostname(&self, folder: &Path) -> io::Result<()> {
-        keep(&folder.join(HOSTNAME_FILE), self.hostname.as_bytes(), 0o644).map(drop)
+    pub(crate) fn write_hostname(&self, folder: &Path) -> io::Result<PathBuf> {
+        let path = folder.join(HOSTNAME_FILE);
+        keep(&path, self.hostname.as_bytes(), 0o644).map(|_| path)
     }
 
     /// Writes a container's `/etc/hosts`, where its engine would give the hostname to 127.0.0.1. The service's name is

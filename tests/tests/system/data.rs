@@ -6,7 +6,7 @@ mod clusters;
 mod database_drains;
 pub(crate) mod database_protocols;
 pub(crate) mod databases;
-mod disk_images;
+pub(crate) mod disk_images;
 mod failed_moves;
 mod files_in_use;
 pub(crate) mod primary_region;

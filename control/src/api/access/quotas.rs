@@ -42,6 +42,7 @@ pub(in crate::api) async fn show(
             instances: total(quotas::most_instances),
             memory_bytes: total(quotas::memory),
             cpu_millis: total(quotas::cpu),
+            disk_bytes: total(quotas::disk),
             volume_bytes: store.read(|store| quotas::volumes::used(store, &org)),
             backup_bytes: store.read(|store| quotas::backups::used(store, &org)),
             domains: store.list::<Domain>(&prefix).iter().filter(|domain| domain.own).count(),

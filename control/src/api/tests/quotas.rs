@@ -125,3 +125,19 @@ fn stored_quotas_of_a_later_version_can_be_read() {
     let stored: OrgQuotas = serde_json::from_str(r#"{ "org": "acme", "apps": 1, "later": 2 }"#).unwrap();
     assert_eq!(stored.quotas.apps, Some(1));
 }
+
+#[tokio::test]
+async fn a_quota_of_disk_needs_a_limit_for_each_service() {
+    let tenant = Tenant::start().await;
+    let refusal = async |name: &str| {
+        let (_, problem) =
+            tenant.call(Method::PUT, &format!("/v1/apps/{name}"), app(name, "data", None)).await;
+        problem["detail"].to_string()
+    };
+    set(&tenant, json!({ "disk_bytes": 100 * MIB })).await;
+    assert!(refusal("shop").await.contains("each service needs `resources.disk`"));
+    set(&tenant, json!({ "disk_bytes": 100 * MIB, "default_disk_bytes": 64 * MIB })).await;
+    tenant.apply(Method::PUT, "shop", app("shop", "data", None)).await;
+    assert_eq!(used(&tenant).await["disk_bytes"], 64 * MIB);
+    assert!(refusal("blog").await.contains("--disk 128MiB"));
+}

@@ -181,6 +181,7 @@ fn web_build() -> JobBuild {
         key: String::new(),
         source: atoll_model::Bundle { digest: String::new(), size: 0 },
         order: atoll_model::build::BuildOrder::default(),
+        disk_bytes: None,
         microvm: false,
         result: None,
     }

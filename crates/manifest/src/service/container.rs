@@ -140,7 +140,6 @@ mod tests {
             ("image = \"a\"\nentrypoint = []", "must name the program"),
             ("image = \"a\"\nargs = [\"$NONE\"]", "nothing sets"),
             ("image = \"a\"\nstop_signal = \"quit\"", "SIGQUIT"),
-            ("image = \"a\"\nread_only = true\nresources = { disk = \"1GiB\" }", "no writable layer"),
             ("image = \"a\"\nmount = [{ source = \"../x\", path = \"/x\" }]", "below the manifest's folder"),
             ("image = \"a\"\nmount = [{ source = \"x\" }]", "both keys"),
             ("image = \"a\"\ntmpfs = [\"run\"]", "absolute path"),

@@ -111,10 +111,10 @@ impl ContainerSpec {
         self.entrypoint.is_some() || self.args.is_some()
     }
 
-    /// How much it may write outside its volumes; `None` if it is read-only.
+    /// How much it may write outside its volumes; a read-only one has no default, and writes only to its image's `VOLUME`s.
     #[must_use]
     pub fn disk_limit_bytes(&self) -> Option<u64> {
-        self.is_writable().then(|| self.disk_bytes.unwrap_or(Self::DISK_BYTES_DEFAULT))
+        self.disk_bytes.or_else(|| self.is_writable().then_some(Self::DISK_BYTES_DEFAULT))
     }
 
     /// Why a folder can't be a `tmpfs`.
@@ -172,11 +172,6 @@ impl ContainerSpec {
             ),
             (is_size(self.disk_bytes), "resources.disk", "expected 1 MiB to 64 TiB"),
             (is_size(self.shm_bytes), "resources.shm", "expected 1 MiB to 64 TiB"),
-            (
-                self.disk_bytes.is_none() || self.read_only != Some(true),
-                "resources.disk",
-                "`read_only` leaves no writable layer to limit",
-            ),
             (
                 self.entrypoint
                     .as_ref()

@@ -1,8 +1,11 @@
 //! The conformance suite: one app in each runtime. The manual's table has the expected results.
 
+use crate::data::disk_images::UnmountGuard;
 use crate::security::virtual_machine;
 use atoll_testkit::containers::{Dockerd, Engine, write_image};
 use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until};
+use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -74,10 +77,21 @@ port = false
 restart = "on-failure"
 "#;
 
+const LIMITED: &str = r#"manifest = 2
+app = "limited"
+regions.cdg.min = 1
+
+[service.web]
+SOURCE
+run = ["./probe", "serve-tcp", "0.0.0.0:$PORT"]
+resources.disk = "20MiB"
+check = [{ kind = "tcp", grace = "5m" }]
+"#;
+
 /// The name of a row in the manual, and a function that panics unless the runtime can do that.
 type Case = (&'static str, fn(&Runtime));
 
-const CASES: [Case; 19] = [
+const CASES: [Case; 20] = [
     ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
     ("exec", |runtime| {
         let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
@@ -182,6 +196,33 @@ const CASES: [Case; 19] = [
         wait_until("it completes", TIMEOUT, || runtime.platform.instances("once")[0]["completed"] == true);
         assert_eq!(runtime.atoll(&["logs", "once"]).stdout.matches("result\n").count(), 1);
     }),
+    ("disk limits", |runtime| {
+        runtime.platform.set("cdg1-host", "host", "hard_disk_limits", "true");
+        runtime.platform.restart("cdg1-host", Signal::TERM);
+        runtime.deploy(LIMITED);
+        let sh = |script: &str| runtime.atoll(&["exec", "limited/web", "--", "sh", "-c", script]);
+        let _written = sh("busybox mkdir uploads; echo a-picture >uploads/one").expect_code(0);
+        // The image declares the second as a `VOLUME`.
+        for folder in [".", "cache"] {
+            let output = sh(&format!(
+                "busybox mkdir -p {folder}; busybox dd if=/dev/zero of={folder}/log bs=1M count=30"
+            ));
+            assert!(output.stderr.contains("No space left"), "{output:?}");
+            let _has_room = sh(&format!("busybox rm {folder}/log; echo a >{folder}/small")).expect_code(0);
+        }
+        assert_eq!(runtime.platform.instances("limited")[0]["restarts"], 0);
+        let _done = runtime.atoll(&["restart", "limited"]).expect_code(0);
+        let list = runtime.atoll(&["volumes", "retained", "limited", "-o", "json"]).json();
+        let id = list["archives"][0]["id"].as_str().unwrap();
+        assert!(
+            runtime.atoll(&["volumes", "download", id, "-", "--app", "limited"]).stdout.contains("a-picture")
+        );
+        let _done = runtime.atoll(&["delete", "limited", "--yes"]).expect_code(0);
+        let data = format!("{}/", runtime.platform.data().display());
+        wait_until("the images are unmounted", TIMEOUT, || {
+            !fs::read_to_string("/proc/self/mounts").unwrap().contains(&data)
+        });
+    }),
 ];
 
 struct Runtime {
@@ -222,6 +263,10 @@ impl Runtime {
         let program = match &self.builder {
             Some(builder) => {
                 write_image(&folder, &[("start", START)]);
+                if manifest == LIMITED {
+                    let file = folder.join("Dockerfile");
+                    fs::write(&file, fs::read_to_string(&file).unwrap() + "VOLUME /cache\n").unwrap();
+                }
                 builder.lend(deploy.arg("--local-build"));
                 folder.join("root/probe")
             }
@@ -233,6 +278,7 @@ impl Runtime {
 
     /// Runs all cases, and compares the results with a column of the manual.
     fn check(self, column: &str) {
+        let _guard = UnmountGuard(self.platform.data());
         self.deploy(MANIFEST);
         assert_eq!(self.platform.instances("probe")[0]["separated"] == "vm", column.ends_with("microVM"));
         let passes = |case: fn(&Self)| catch_unwind(AssertUnwindSafe(|| case(&self))).is_ok();
@@ -259,19 +305,19 @@ fn start(arguments: &[&str]) -> Platform {
 
 #[test]
 fn program() {
-    require!("basics", "root", "namespaces", "busybox");
+    require!("basics", "root", "namespaces", "loop", "ext4", "busybox");
     Runtime { platform: start(&[]), builder: None }.check("program");
 }
 
 #[test]
 fn sandbox() {
-    require!("basics", "root", "namespaces", "busybox");
+    require!("basics", "root", "namespaces", "loop", "ext4", "busybox");
     Runtime { platform: start(&["--sandbox"]), builder: None }.check("sandbox");
 }
 
 #[test]
 fn podman() {
-    require!("basics", "root", "namespaces", "busybox", "containers");
+    require!("basics", "root", "namespaces", "loop", "ext4", "busybox", "containers");
     // Only this engine has the driver `overlay`, as servers have.
     let Some(engine) = Engine::with_stock_images() else { return };
     Runtime { platform: start(&["--engine", &engine.url()]), builder: Some(engine) }.check("podman");
@@ -279,20 +325,38 @@ fn podman() {
 
 #[test]
 fn docker() {
-    require!("basics", "root", "namespaces", "busybox", "containers", "dockerd");
-    let (Some(builder), dockerd) = (Engine::start(), Dockerd::start()) else { return };
-    Runtime { platform: start(&["--engine", &dockerd.url()]), builder: Some(builder) }.check("Docker");
+    require!("basics", "root", "namespaces", "loop", "ext4", "busybox", "containers", "dockerd");
+    let (Some(builder), platform) = (Engine::start(), start(&[])) else { return };
+    // The daemon has a mount namespace of its own, and must see the host's disk images, as it does under systemd.
+    mount_bind(platform.data(), platform.data()).unwrap();
+    mount_change(platform.data(), MountPropagationFlags::SHARED).unwrap();
+    let dockerd = Dockerd::start();
+    platform.set("cdg1-host", "host", "engine", &format!("{:?}", dockerd.url()));
+    platform.restart("cdg1-host", Signal::TERM);
+    Runtime { platform, builder: Some(builder) }.check("Docker");
 }
 
 #[test]
 fn microvm() {
-    require!("basics", "root", "namespaces", "busybox", "qemu", "kernel", "ip", "tun");
+    require!("basics", "root", "namespaces", "loop", "ext4", "busybox", "qemu", "kernel", "ip", "tun");
     Runtime { platform: virtual_machine::start(), builder: None }.check("microVM");
 }
 
 #[test]
 fn microvm_with_image() {
-    require!("basics", "root", "namespaces", "busybox", "containers", "qemu", "kernel", "ip", "tun");
+    require!(
+        "basics",
+        "root",
+        "namespaces",
+        "loop",
+        "ext4",
+        "busybox",
+        "containers",
+        "qemu",
+        "kernel",
+        "ip",
+        "tun"
+    );
     // This engine has the driver `overlay`, which user namespaces need.
     let Some(engine) = Engine::with_stock_images() else { return };
     let platform = start(&["--engine", &engine.url()]);

@@ -23,7 +23,7 @@ os._exit(0)
 "#;
 
 /// Unmounts all below a folder when it is dropped, as a reboot would.
-pub(super) struct UnmountGuard(pub(super) PathBuf);
+pub(crate) struct UnmountGuard(pub(crate) PathBuf);
 
 impl Drop for UnmountGuard {
     fn drop(&mut self) {
@@ -196,4 +196,25 @@ fn volumes_share_their_image_and_one_that_is_left_behind_takes_no_room() {
     let _removes_it = ledger.run(&["rollback", "ledger", "--leave-data"]).expect_code(0);
     fs::write(ledger.folder_on(HOSTS[0]).join("data/log"), vec![1; 11 << 20]).unwrap();
     ledger.write();
+}
+
+#[test]
+fn a_build_stays_within_the_quota_of_disk() {
+    require!("basics", "root", "loop", "ext4");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let _guard = UnmountGuard(platform.data());
+    platform.set(HOSTS[0], "host", "hard_disk_limits", "true");
+    platform.restart(HOSTS[0], Signal::TERM);
+    let _set = platform.operator().run(&["orgs", "quota", "globex", "--disk", "40MiB"]).expect_code(0);
+    let deploy = |command: &str| {
+        let site = format!(
+            "static = 'dist'\npublic = true\nbuild.command = '{command} && mkdir dist && echo a >dist/index.html'"
+        );
+        let manifest = format!("manifest = 2\napp = 'site'\nregions.cdg.min = 1\n[service.web]\n{site}");
+        platform.atoll().run_in(&platform.manifest("site", &manifest), &["deploy"])
+    };
+    let failed = deploy("head -c 30M /dev/zero >$HOME/large").expect_code(3);
+    assert!(failed.stderr.contains("No space left") && failed.stderr.contains("quota of disk"), "{failed:?}");
+    let _has_room_again = deploy("head -c 1M /dev/zero >$HOME/small").expect_code(0);
+    let _keeps_its_cache = deploy("test -f $HOME/small").expect_code(0);
 }

@@ -64,6 +64,9 @@ pub(crate) struct JobBuild {
     /// Whether its organization must use microVMs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub microvm: bool,
+    /// The limit of its folder, and of its cache: each has half of its organization's quota of disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<u64>,
     /// Set once its host has uploaded all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<BuildResult>,

@@ -46,7 +46,7 @@ fn an_organization_stays_within_its_quotas() {
     run(&blog, "orgs quota --apps 9", 7, "operator");
     let used = json!({
         "apps": 1, "instances": 5, "domains": 0, "bundle_bytes": 0, "addresses": 1, "memory_bytes": 0, "cpu_millis": 0,
-        "volume_bytes": 0, "backup_bytes": 0
+        "disk_bytes": 0, "volume_bytes": 0, "backup_bytes": 0
     });
     assert_eq!(tenant.run(&["orgs", "quota", "-o", "json"]).json()["used"], used);
     operator("orgs quota acme --apps 0 --instances 1");
