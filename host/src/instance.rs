@@ -417,7 +417,10 @@ fn saved_process(process: Option<&Process>) -> Option<SavedProcess> {
 
 /// Removes an instance's folder. Logs what can't be removed, and leaves it.
 pub(crate) fn remove_folder(folder: &Path) {
-    if let Err(cause) = ephemeral::image(folder).remove().and_then(|()| atoll_bundle::remove_tree(folder)) {
+    let images = [ephemeral::image(folder), ephemeral::job_volumes_image(folder)];
+    if let Err(cause) =
+        images.iter().try_for_each(|image| image.remove()).and_then(|()| atoll_bundle::remove_tree(folder))
+    {
         warn!(folder = %folder.display(), %cause, "what an instance left could not be removed");
     }
 }

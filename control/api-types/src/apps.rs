@@ -271,7 +271,7 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub missing_volumes: Vec<String>,
-    /// Describes each group of instances with volumes that has a member on a lost host, and no majority while another
+    /// Describes each group of instances with volumes that has a member that is down, and no majority while another
     /// one is replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]

@@ -429,9 +429,6 @@ fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(
 fn quorum_loss(api: &Api, org: &OrgName, app: &CompiledApp, only: Option<&ServiceName>) -> Option<String> {
     let world = api.world();
     let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, org, &app.app));
-    let members = clusters.iter().find(|members| members.is_replaced_by(app, only))?;
-    Some(format!(
-        "{members}. Wait for the host, restore that instance's backup on another host of its region, or accept that with \
-         --leave-data"
-    ))
+    let members = clusters.iter().find(|members| members.loses_quorum_by(app, only))?;
+    Some(format!("{members}. {}, or accept that with --leave-data", members.remedy()))
 }

@@ -29,6 +29,12 @@ impl ServerKind {
     }
 }
 
+/// Whether a service's instances may be members of a cluster.
+pub(crate) fn has_peers(spec: &ServiceSpec) -> bool {
+    ServerKind::of(spec).is_some()
+        && (!spec.cluster_peers.is_empty() || super::quotas::most_instances(spec) > 1)
+}
+
 /// Fills in [`ServiceSpec::cluster_peers`].
 pub(crate) fn assign_peers(app: &mut CompiledApp) {
     let mut clusters = BTreeMap::<_, BTreeSet<ServiceName>>::new();
@@ -41,67 +47,107 @@ pub(crate) fn assign_peers(app: &mut CompiledApp) {
     }
 }
 
-/// The instances of one [`ServerKind`].
+/// The instances of one [`ServerKind`]. An instance and its successor are one member.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    /// The services with a healthy member, each with its present specification.
-    serving: BTreeMap<ServiceName, ServiceSpec>,
+    services: BTreeMap<ServiceName, ServiceMembers>,
     lost_hosts: BTreeSet<NodeName>,
+}
+
+#[derive(Debug, Default)]
+struct ServiceMembers {
+    spec: ServiceSpec,
     healthy: usize,
-    total: usize,
+    /// Those on live hosts, which a deploy of their service replaces first.
+    unhealthy: usize,
+    lost: usize,
 }
 
 impl Members {
-    /// A deploy replaces an unhealthy member first. It can't do that on a lost host, and would stop a second member.
-    fn is_at_risk(&self) -> bool {
-        !self.lost_hosts.is_empty() && (1..=self.total / 2 + 1).contains(&self.healthy)
+    fn count(&self, of: fn(&ServiceMembers) -> usize) -> usize {
+        self.services.values().map(of).sum()
     }
 
-    /// Whether the deploy replaces a healthy member.
-    pub(crate) fn is_replaced_by(&self, app: &CompiledApp, only: Option<&ServiceName>) -> bool {
-        let deployed = self.serving.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
-        deployed
-            .filter_map(|(name, present)| Some((present, app.services.get(name)?)))
-            .any(|(present, next)| !present.runs_like(next))
+    fn total(&self) -> usize {
+        self.count(|one| one.healthy + one.unhealthy + one.lost)
+    }
+
+    /// Whether a member is down, and the rest are no majority without one more.
+    fn is_at_risk(&self, healthy: usize) -> bool {
+        healthy < self.total() && (1..=self.total() / 2 + 1).contains(&healthy)
+    }
+
+    pub(crate) fn has_lost_host(&self) -> bool {
+        !self.lost_hosts.is_empty()
+    }
+
+    /// Whether the deploy replaces a healthy member that the cluster needs even with those that it repairs first.
+    pub(crate) fn loses_quorum_by(&self, app: &CompiledApp, only: Option<&ServiceName>) -> bool {
+        let replaced = self.services.iter().filter(|(name, present)| {
+            only.is_none_or(|only| only == *name)
+                && app.services.get(*name).is_some_and(|next| !present.spec.runs_like(next))
+        });
+        let (healthy, repaired) =
+            replaced.fold((0, 0), |sum, (_, one)| (sum.0 + one.healthy, sum.1 + one.unhealthy));
+        healthy > 0 && self.is_at_risk(self.count(|one| one.healthy) + repaired)
+    }
+
+    /// How to get a member back.
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self.has_lost_host() {
+            true => "Wait for the host, restore that instance's backup on another host of its region",
+            false => "Repair that member first, change it in the same deploy",
+        }
+    }
+
+    fn names(&self, of: fn(&ServiceMembers) -> usize) -> String {
+        let services = self.services.iter().filter(|(_, one)| of(one) > 0);
+        Vec::from_iter(services.map(|(name, _)| name.as_str())).join("`, `")
     }
 }
 
 impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let services = Vec::from_iter(self.serving.keys().map(ServiceName::as_str)).join("`, `");
-        let hosts = Vec::from_iter(self.lost_hosts.iter().map(NodeName::as_str)).join(", ");
+        if self.has_lost_host() {
+            let hosts = Vec::from_iter(self.lost_hosts.iter().map(NodeName::as_str)).join(", ");
+            write!(f, "control has lost contact with {hosts}")?;
+        } else {
+            write!(f, "an instance of `{}` is not healthy", self.names(|one| one.unhealthy))?;
+        }
         write!(
             f,
-            "control has lost contact with {hosts}, so replacing an instance of `{services}` leaves {} of {} running. If they \
-             form a cluster, it has no quorum meanwhile, and a replica may lose what only it has",
-            self.healthy.saturating_sub(1),
-            self.total
+            ", so replacing an instance of `{}` leaves {} of {} running. If they form a cluster, it has no quorum \
+             meanwhile, and a replica may lose what only it has",
+            self.names(|one| one.healthy),
+            self.count(|one| one.healthy).saturating_sub(1),
+            self.total()
         )
     }
 }
 
-/// The clusters of an app that have a member on a lost host, and no majority while a healthy one is replaced.
+/// The clusters of an app that have a member that is down, and no majority while a healthy one is replaced.
 pub(crate) fn at_risk(store: &Change<'_>, world: &World, org: &OrgName, app: &AppName) -> Vec<Members> {
     let mut clusters = BTreeMap::<ServerKind, Members>::new();
     for service in store.list::<Service>(&format!("{org}/{app}/")) {
         let Some(spec) = target_of(store, &service).map(|revision| revision.spec) else { continue };
         let Some(kind) = ServerKind::of(&spec) else { continue };
         let members = clusters.entry(kind).or_default();
-        // An instance and its successor are one member.
-        let mut states = BTreeMap::<_, bool>::new();
+        // For each set of volumes, whether an instance is healthy; `None` on a lost host.
+        let mut states = BTreeMap::<_, Option<bool>>::new();
         let placements = store.list::<Placement>(&format!("{}/", service.cluster));
         for placement in placements.into_iter().filter(|placement| placement.state == PlacementState::Run) {
             let (is_alive, seen) =
                 (world.is_alive(&placement.host), world.instances.get(&placement.instance));
-            *states.entry(placement.volumes).or_default() |=
-                is_alive && seen.is_some_and(|seen| seen.state == InstanceState::Healthy);
+            let state = states.entry(placement.volumes).or_default();
+            *state =
+                (*state).max(is_alive.then(|| seen.is_some_and(|seen| seen.state == InstanceState::Healthy)));
             members.lost_hosts.extend((!is_alive).then_some(placement.host));
         }
-        let healthy = states.values().filter(|is_healthy| **is_healthy).count();
-        (members.healthy, members.total) = (members.healthy + healthy, members.total + states.len());
-        members.serving.extend((healthy > 0).then_some((service.cluster.service, spec)));
+        let [healthy, unhealthy, lost] = [Some(true), Some(false), None]
+            .map(|wanted| states.values().filter(|state| **state == wanted).count());
+        members.services.insert(service.cluster.service, ServiceMembers { spec, healthy, unhealthy, lost });
     }
-    clusters.into_values().filter(Members::is_at_risk).collect()
+    clusters.into_values().filter(|members| members.is_at_risk(members.count(|one| one.healthy))).collect()
 }
 
 /// Warns of `[[allow]]` rules that leave out the other members of a service's cluster.
@@ -167,14 +213,28 @@ mod tests {
         assert_eq!(Vec::from_iter(app.services.values().map(peers)), ["b", "a", "d", "c", "", ""]);
     }
 
+    /// Whether a deploy of `a` is refused. Each service has its numbers of healthy, unhealthy and lost members.
+    fn is_refused(services: &[(&str, [usize; 3])]) -> bool {
+        let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']";
+        let app = atoll_manifest::parse(text, "atoll.toml", "/app".as_ref()).unwrap().compile();
+        let service = |&(name, [healthy, unhealthy, lost]): &(&str, [usize; 3])| {
+            (name.parse().unwrap(), ServiceMembers { healthy, unhealthy, lost, ..ServiceMembers::default() })
+        };
+        Members { services: services.iter().map(service).collect(), ..Members::default() }
+            .loses_quorum_by(&app, None)
+    }
+
     #[test]
     fn a_member_is_needed_unless_the_others_are_a_majority() {
-        let lost_hosts = BTreeSet::from(["was1".parse::<NodeName>().unwrap()]);
-        let is_at_risk = |(healthy, total)| {
-            Members { healthy, total, lost_hosts: lost_hosts.clone(), ..Members::default() }.is_at_risk()
-        };
-        assert_eq!([(1, 2), (1, 3), (2, 3), (3, 4), (3, 5)].map(is_at_risk), [true; 5]);
-        assert_eq!([(0, 1), (0, 3), (4, 5)].map(is_at_risk), [false; 3]);
-        assert!(!Members { healthy: 2, total: 3, ..Members::default() }.is_at_risk());
+        let with_lost = |(healthy, lost)| is_refused(&[("a", [healthy, 0, lost])]);
+        assert_eq!([(1, 1), (1, 2), (2, 1), (3, 1), (3, 2)].map(with_lost), [true; 5]);
+        assert_eq!([(0, 1), (0, 3), (4, 1), (2, 0)].map(with_lost), [false; 4]);
+    }
+
+    #[test]
+    fn an_unhealthy_member_counts_only_if_the_deploy_repairs_it() {
+        assert!(!is_refused(&[("a", [2, 1, 0])]));
+        assert!(is_refused(&[("a", [2, 0, 0]), ("b", [0, 1, 0])]));
+        assert!(!is_refused(&[("a", [0, 1, 0]), ("b", [2, 0, 0])]));
     }
 }

@@ -130,7 +130,13 @@ pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQ
         amounts.fold((0, 0), |(largest, sum), amount| (amount.max(largest), amount.saturating_add(sum)))
     };
     check(org.as_str(), "memory", quotas.memory_bytes, || usage(|spec| spec.resources.memory_bytes))?;
-    check(org.as_str(), "disk", quotas.disk_bytes, || usage(|spec| spec.container.disk_bytes))?;
+    check(org.as_str(), "disk", quotas.disk_bytes, || {
+        // A job's volumes are temporary, and the quota of volumes does not count them.
+        usage(|spec| {
+            let sizes = spec.mounted_volumes().filter_map(|volume| volume.size_bytes);
+            Some(sizes.fold(spec.container.disk_bytes?, u64::saturating_add))
+        })
+    })?;
     check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|spec| spec.resources.cpu_millis.map(u64::from)))
 }
 

@@ -7,11 +7,11 @@ pub(crate) mod destination;
 
 use super::volume_order::{self, VolumeOrder};
 use super::volumes::users;
-use super::{Context, object_id, records, suspension};
-use crate::state::store::keys::RevisionKey;
+use super::{Context, object_id, quorum, records, suspension};
+use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    Backups, Event, EventKind, EventLevel, MovePhase, MovedInstance, Placement, PlacementState, Revision,
-    Service, StaleCopy, VolumeLocation, VolumeMove, VolumeSet,
+    App, Backups, Event, EventKind, EventLevel, MovePhase, MovedInstance, Placement, PlacementState,
+    Revision, Service, StaleCopy, VolumeLocation, VolumeMove, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::timeline;
@@ -191,7 +191,7 @@ impl MoveStep<'_, '_> {
     fn begin_switch(&mut self) -> Result<MovePhase, StoreError> {
         match &self.users()[..] {
             [] => {}
-            [user] if user.state == PlacementState::Run => {
+            [user] if user.state == PlacementState::Run && !self.is_in_busy_cluster(user) => {
                 self.now.instance =
                     Some(MovedInstance { revision: user.revision.clone(), restart: user.restart.clone() });
                 self.place_unless_running(&self.now.to.clone())?;
@@ -199,6 +199,14 @@ impl MoveStep<'_, '_> {
             _ => return Ok(MovePhase::Copying),
         }
         Ok(MovePhase::Switching)
+    }
+
+    /// Whether the instance is a member of a cluster, another of which a deploy or a restart may have stopped.
+    fn is_in_busy_cluster(&self, user: &Placement) -> bool {
+        let (org, app) = (&user.cluster.org, &user.cluster.app);
+        let revision = self.change.get::<Revision>(RevisionKey(&user.cluster, &user.revision));
+        let deploy = || super::running(self.change, org, &self.change.get::<App>(AppKey(org, app))?.deploy);
+        revision.is_some_and(|revision| quorum::has_peers(&revision.spec)) && deploy().is_some()
     }
 
     fn stop_source(&mut self) -> Result<(), StoreError> {

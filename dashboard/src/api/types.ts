@@ -248,7 +248,7 @@ export type AppStatus = {
   lacks_bucket?: boolean;
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
-  /** Describes each group of instances with volumes that has a member on a lost host, and no majority while another one is replaced. */
+  /** Describes each group of instances with volumes that has a member that is down, and no majority while another one is replaced. */
   quorum_warnings?: string[];
   services: ServiceView[];
   /** Whether an operator has suspended its organization. */

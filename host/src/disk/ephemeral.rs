@@ -50,7 +50,9 @@ impl EphemeralStorage {
 
     /// Frees the space, after the program has ended.
     pub(crate) fn discard(&self) -> io::Result<()> {
-        remove_tree(&self.folder.join(JOB_VOLUMES))?;
+        job_volumes_image(&self.folder)
+            .remove()
+            .and_then(|()| remove_tree(&self.folder.join(JOB_VOLUMES)))?;
         self.remove_files()
     }
 
@@ -74,6 +76,11 @@ impl EphemeralStorage {
 /// Says that a limit is not enforced by an image.
 pub(crate) fn measured_warning(cause: impl Display) -> String {
     format!("it is killed beyond its `resources.disk`, instead of getting an error: {cause}")
+}
+
+/// The image that the volumes in a job's folder may have.
+pub(crate) fn job_volumes_image(folder: &Path) -> DiskImage {
+    DiskImage::at(folder.join(JOB_VOLUMES))
 }
 
 /// The image that an instance's folder may have.

@@ -1,7 +1,9 @@
 //! Looks again and again for data that a program keeps outside its volumes, and retains that when the program ends.
 
 use super::Instance;
+use crate::disk::ephemeral;
 use crate::disk::ephemeral_data::{EphemeralData, WrittenFiles};
+use crate::disk::image::{DiskImage, Provisioning};
 use crate::disk::retention::{Retention, RetentionRequest};
 use crate::disk::writable::measure;
 use std::time::Duration;
@@ -30,11 +32,20 @@ pub(super) struct FinalSearch {
     retention: Retention,
     request: RetentionRequest,
     found: Vec<EphemeralData>,
+    image: DiskImage,
 }
 
 impl FinalSearch {
     /// Returns the lines for the program's output. Blocks.
     pub(super) fn run(mut self) -> Vec<String> {
+        // Nothing has mounted it since a reboot.
+        if self.image.exists()
+            && let Err(cause) = self.image.mount(Provisioning::Thin)
+        {
+            return vec![format!(
+                "what it wrote outside its volumes is lost, because its disk image can't be read: {cause}"
+            )];
+        }
         let RetentionRequest { folders, started_ms, data_paths, .. } = &mut self.request;
         data_paths.retain(|path| {
             measure(folders, path.as_ref()).is_ok_and(|usage| usage.modified_ms >= *started_ms)
@@ -111,7 +122,12 @@ impl Instance {
             other_files: Vec::new(),
         };
         let found = std::mem::take(&mut self.inputs.data).found;
-        Some(FinalSearch { retention: self.context.storage.retention.clone(), request, found })
+        Some(FinalSearch {
+            retention: self.context.storage.retention.clone(),
+            request,
+            found,
+            image: ephemeral::image(&self.folder),
+        })
     }
 
     /// Retains the files of a program that has ended while the host was away.

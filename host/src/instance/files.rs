@@ -8,7 +8,8 @@ use super::start_error::StartError;
 use super::volume_image::VolumeResize;
 use super::volumes::MountProgress;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
-use crate::disk::ephemeral::{EphemeralStorage, JOB_VOLUMES};
+use crate::disk::ephemeral::{self, EphemeralStorage, JOB_VOLUMES};
+use crate::disk::image::Provisioning;
 use crate::family::kill_strays;
 use crate::state::InstanceRecord;
 use crate::supervisor::{Event, Exit};
@@ -186,6 +187,7 @@ impl Instance {
             let is_usable = match &mounting {
                 Some(mounting) => mounting.find(&say).await?,
                 None => {
+                    limit_job_volumes(&context, &record, volumes::size::image_bytes(&size_limits)).await;
                     let created = folders.iter().try_for_each(|folder| volumes::create(folder, access));
                     created.map(|()| true).map_err(|error| error.to_string())?
                 }
@@ -361,6 +363,18 @@ impl Instance {
             at_ms: clock::unix_ms(),
             ..Exit::default()
         })
+    }
+}
+
+/// Puts the temporary volumes of a job with `resources.disk` into an image too. Without one, they are measured.
+async fn limit_job_volumes(context: &HostContext, record: &InstanceRecord, size_bytes: Option<u64>) {
+    let is_limited = context.config.hard_disk_limits && record.spec.container.disk_bytes.is_some();
+    let image = ephemeral::job_volumes_image(&context.folder_of(&record.instance));
+    let Some(size_bytes) = size_bytes.filter(|_| is_limited && record.is_job) else { return };
+    let create =
+        move || if image.folder.exists() { Ok(()) } else { image.create(size_bytes, Provisioning::Thin) };
+    if let Ok(Err(cause)) = tokio::task::spawn_blocking(create).await {
+        tracing::warn!(job = %record.instance, %cause, "the volumes of a job get no disk image");
     }
 }
 

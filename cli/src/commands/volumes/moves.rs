@@ -26,6 +26,10 @@ pub(super) async fn run(api: &Api, id: &str, args: &VolumeMoveArgs, global: &Glo
         true => decode(&api.change(Method::DELETE, &path, None).await?)?,
         false => decode(&request(api, &path, args.to.as_deref()).await?)?,
     };
+    let app = now.cluster.rsplit('/').nth(1).unwrap_or_default().to_owned();
+    if !args.cancel {
+        crate::commands::warnings::note_quorum(api, &app).await;
+    }
     if args.cancel {
         out::note(&format!("the move is cancelled; {shown} stays on {}", out::cell(&now.from)));
     } else if args.no_wait {
@@ -42,8 +46,7 @@ pub(super) async fn run(api: &Api, id: &str, args: &VolumeMoveArgs, global: &Glo
             }
         };
         // The new host may lack the room or the means for a hard limit.
-        let app = now.cluster.rsplit('/').nth(1).unwrap_or_default();
-        crate::commands::warnings::note_after_deploy(api, app, atoll_os::clock::unix_ms()).await;
+        crate::commands::warnings::note_after_deploy(api, &app, atoll_os::clock::unix_ms()).await;
     }
     if global.output == Format::Json {
         out::json(&json!(now));

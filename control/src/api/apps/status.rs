@@ -11,6 +11,7 @@ use crate::apps::{suspension, volumes};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Backups, PlatformDefaults, VolumeSet};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
+use atoll_api_types::deploys::DeployStatus;
 use atoll_api_types::nodes::{Ready, RegionReady};
 use atoll_model::{ClusterName, Role};
 use axum::extract::{Path, Query, State};
@@ -77,7 +78,12 @@ pub(in crate::api) async fn app(
         let users = volumes::users(api.store.list(&format!("{}/", set.cluster)), &set.id);
         Some(format!("{}: {}", set.cluster.service, volumes::why_missing(&api.store, &world, set, &users)?))
     });
-    let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, &caller.org, &app));
+    let deploy: Option<DeployStatus> =
+        deploy_status(&api, &caller, stored.deploy.as_str()).ok().map(Into::into);
+    let mut clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, &caller.org, &app));
+    // During a deploy, one member is always being replaced.
+    let is_deploying = deploy.as_ref().is_some_and(|deploy| deploy.ended_ms.is_none());
+    clusters.retain(|members| members.has_lost_host() || !is_deploying);
     Ok(Json(AppStatus {
         quorum_warnings: clusters.iter().map(ToString::to_string).collect(),
         collector_error: failure.map(|(failed, at_ms)| CollectorFailure {
@@ -92,7 +98,7 @@ pub(in crate::api) async fn app(
         app: app.to_string(),
         created_ms: stored.created_ms,
         urls: services.iter().filter_map(|service| service.url.clone()).collect(),
-        deploy: deploy_status(&api, &caller, stored.deploy.as_str()).ok().map(Into::into),
+        deploy,
         instances,
         edges: edges.collect(),
         services,

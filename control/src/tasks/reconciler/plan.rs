@@ -156,7 +156,7 @@ pub(crate) fn plan<'a>(
     for service in services {
         let actions = plan_service(service, turns.of(service), situation, &mut load);
         if actions.iter().any(|action| matches!(action, Action::Place { .. })) {
-            turns.take(service);
+            turns.take(service, situation.now_ms);
         }
         all.extend(actions);
     }
@@ -191,7 +191,7 @@ pub(crate) fn is_at_rest(service: &DesiredService, situation: &Situation<'_>) ->
 
 fn plan_service(
     service: &DesiredService,
-    turn: Turn,
+    mut turn: Turn,
     situation: &Situation<'_>,
     load: &mut PlannedLoad<'_>,
 ) -> Vec<Action> {
@@ -258,12 +258,13 @@ fn plan_service(
         };
         if has_volumes && !stops_first {
             let is_due = turn.is_due && pausing.iter().all(|other| *other == region);
-            let (turn, count) = (Turn { is_due, ..turn }, actions.len());
+            let (own_turn, count) = (Turn { is_due, ..turn }, actions.len());
             if !has_placed {
-                here.replace_with_data(service, want as usize, turn, situation, &mut actions);
+                here.replace_with_data(service, want as usize, own_turn, situation, &mut actions);
             }
             if may_cluster && (has_placed || actions.len() > count) {
                 pausing.insert(region);
+                turn.pauses.add_handover(situation.now_ms, situation.now_ms);
             }
         } else if stops_first {
             if has_hosts {

@@ -102,6 +102,17 @@ fn services_that_run_the_same_server_take_turns() {
     down.placed[0].placement.instance = atoll_model::InstanceId::from_parts(9, 9);
     assert_eq!(replaced(&simulation, &[services[0].clone(), down]), ["o/a/two"]);
 
+    // Members that run and fail their checks are not stopped together.
+    let set_state = |simulation: &mut Simulation, state, time_ms| {
+        let old = &services[0].placed[0].placement;
+        let mut seen = simulation.world.instances.get(&old.instance).unwrap().clone();
+        (seen.state, seen.facts.pid) = (state, 1);
+        simulation.world.instances.insert(&old.instance, seen);
+        simulation.memory.observe_instance(time_ms, &simulation.world, old);
+    };
+    set_state(&mut simulation, InstanceState::Unhealthy, 0);
+    assert_eq!(replaced(&simulation, &services[..2]), ["o/a/one"]);
+
     // `two` has begun, while `one` still has its old instance.
     let waiting = services[0].clone();
     simulation.step();
@@ -109,12 +120,19 @@ fn services_that_run_the_same_server_take_turns() {
     assert_eq!(replaced(&simulation, &[waiting.clone(), busy.clone()]), [""; 0]);
 
     // `one` fails its checks for lack of a quorum, and still waits.
-    let old = &waiting.placed[0].placement;
-    let mut seen = simulation.world.instances.get(&old.instance).unwrap().clone();
-    seen.state = InstanceState::Unhealthy;
-    simulation.world.instances.insert(&old.instance, seen);
-    simulation.memory.observe_instance(simulation.now_ms + 1, &simulation.world, old);
-    assert_eq!(replaced(&simulation, &[waiting, busy]), [""; 0]);
+    let (pair, start_ms) = ([waiting, busy], simulation.now_ms);
+    set_state(&mut simulation, InstanceState::Healthy, 0);
+    set_state(&mut simulation, InstanceState::Unhealthy, start_ms + 1);
+    simulation.now_ms += simulation.timing.healthy_deadline_ms / 2;
+    let successor = &pair[1].placed.iter().max_by_key(|placed| placed.placement.placed_ms).unwrap().placement;
+    let running = simulation.world.instances.get(&pair[0].placed[0].placement.instance).unwrap().clone();
+    simulation.world.instances.insert(&successor.instance, running);
+    assert_eq!(replaced(&simulation, &pair), [""; 0]);
+
+    // It does not wait for long if it has failed them before.
+    set_state(&mut simulation, InstanceState::Healthy, 0);
+    set_state(&mut simulation, InstanceState::Unhealthy, 0);
+    assert_eq!(replaced(&simulation, &pair), ["o/a/one"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A volume's `size` is a hard limit, and its data survives each way into and out of a disk image.
 
 use super::volume_moves::Ledger;
-use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
+use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::Signal;
 use std::fs;
@@ -217,4 +217,29 @@ fn a_build_stays_within_the_quota_of_disk() {
     assert!(failed.stderr.contains("No space left") && failed.stderr.contains("quota of disk"), "{failed:?}");
     let _has_room_again = deploy("head -c 1M /dev/zero >$HOME/small").expect_code(0);
     let _keeps_its_cache = deploy("test -f $HOME/small").expect_code(0);
+}
+
+#[test]
+fn a_limit_of_disk_holds_for_a_job_s_volumes_and_keeps_data_through_a_reboot() {
+    require!("basics", "root", "loop", "ext4");
+    let mut ledger = Ledger::start(&["cdg"], "size = '20MiB'");
+    let _guard = UnmountGuard(ledger.platform.data());
+    ledger.platform.set(HOSTS[0], "host", "hard_disk_limits", "true");
+    ledger.platform.restart(HOSTS[0], Signal::TERM);
+    let _limited =
+        ledger.deploy("cdg", "size = '20MiB'\n[service.web.resources]\ndisk = '20MiB'").expect_code(0);
+    let job = ledger.run(&["run", "ledger/web", "--", "sh", "-c", "head -c 30M /dev/zero >$VOLUME_DATA/log"]);
+    assert!(format!("{job:?}").contains("No space left"), "{job:?}");
+
+    let write = "mkdir uploads; echo a-picture >uploads/one; sync -f .";
+    let _written = ledger.run(&["exec", "ledger/web", "--", "sh", "-c", write]).expect_code(0);
+    let instance = ledger.platform.instances("ledger").remove(0);
+    processes::signal(ledger.platform.node("cdg1", "host").pid, Signal::STOP);
+    let pid = instance["pid"].as_u64().unwrap() as u32;
+    processes::signal(pid, Signal::KILL);
+    drop(UnmountGuard(ledger.platform.data()));
+    ledger.platform.restart(HOSTS[0], Signal::KILL);
+    wait_until("its files are retained", TIMEOUT, || {
+        ledger.platform.atoll().run(&["volumes", "retained", "ledger"]).stdout.contains("uploads")
+    });
 }

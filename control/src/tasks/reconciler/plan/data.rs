@@ -88,24 +88,27 @@ impl InRegion<'_> {
 
     /// Whether an instance is taking over its volumes, or is down and so comes first.
     pub(super) fn has_pause(&self, service: &DesiredService, situation: &Situation<'_>) -> bool {
-        let is_next = |old: &&Placement| {
+        self.down(situation).chain(self.handovers(service, situation)).next().is_some()
+    }
+
+    /// The old instances that are not healthy, on hosts that can replace them.
+    pub(super) fn down(&self, situation: &Situation<'_>) -> impl Iterator<Item = &Placement> {
+        self.old.iter().copied().filter(|old| {
             old.volumes.is_some()
                 && !situation.memory.is_healthy(&old.instance)
                 && situation.hosts(&old.region).any(|host| *host == old.host)
-        };
-        self.old.iter().any(is_next) || self.handover_start_ms(service, situation).is_some()
+        })
     }
 
-    /// When the first instance was placed that is still taking over its volumes. One that is lost, or has long failed,
-    /// holds up no other member.
-    pub(super) fn handover_start_ms(
+    /// The new instances that are taking over their volumes. One that is lost, or has long failed, holds up no other member.
+    pub(super) fn handovers(
         &self,
         service: &DesiredService,
         situation: &Situation<'_>,
-    ) -> Option<u64> {
+    ) -> impl Iterator<Item = &Placement> {
         let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
         let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(grace_ms);
-        let is_taking_over = |new: &&&Placement| {
+        let is_taking_over = move |new: &&Placement| {
             let Some(set) = service.volumes.iter().find(|set| Some(&set.id) == new.volumes.as_ref()) else {
                 return false;
             };
@@ -116,7 +119,7 @@ impl InRegion<'_> {
                     || situation.memory.is_healthy(&new.instance)
                     || service.predecessors(new).next().is_some())
         };
-        self.new.iter().filter(is_taking_over).map(|new| new.placed_ms).min()
+        self.new.iter().copied().filter(is_taking_over)
     }
 
     /// Stops old instances whose successors are prepared, and places the next successor once the new ones run. A healthy
@@ -180,7 +183,7 @@ impl InRegion<'_> {
         };
         let candidates = left
             .into_iter()
-            .filter(|old| can_start(old) && ((may_go_on && turn.admits(old, situation)) || has_failed(old)));
+            .filter(|old| can_start(old) && (may_go_on || has_failed(old)) && turn.admits(old, situation));
         // Unhealthy ones lose nothing by the pause.
         let next = candidates.min_by_key(|old| (is_healthy(old), &old.volumes));
         actions.extend(next.map(|old| Action::Place {

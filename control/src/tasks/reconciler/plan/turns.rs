@@ -3,7 +3,7 @@
 
 use super::{DesiredService, InRegion, Situation};
 use crate::apps::quorum::ServerKind;
-use crate::state::store::objects::Placement;
+use crate::state::store::objects::{Placement, VolumeSet};
 use atoll_model::{AppName, ClusterName, OrgName};
 use std::collections::BTreeMap;
 
@@ -16,7 +16,24 @@ pub(super) struct Turns<'a>(BTreeMap<GroupKey<'a>, Group<'a>>);
 #[derive(Debug, Default)]
 struct Group<'a> {
     holders: Vec<&'a ClusterName>,
-    handover_start_ms: Option<u64>,
+    pauses: Pauses,
+}
+
+/// The members of a group that don't run now.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Pauses {
+    /// Of the handovers that have not ended, when the first has begun, and when the last program has started.
+    handovers_ms: Option<(u64, u64)>,
+    /// Whether one that is to be replaced has no program.
+    has_crash: bool,
+}
+
+impl Pauses {
+    /// `started_ms` is the present time for a program that has not started.
+    pub(super) fn add_handover(&mut self, placed_ms: u64, started_ms: u64) {
+        let (first_ms, last_ms) = self.handovers_ms.unwrap_or((placed_ms, started_ms));
+        self.handovers_ms = Some((first_ms.min(placed_ms), last_ms.max(started_ms)));
+    }
 }
 
 /// What one service may replace now.
@@ -24,19 +41,27 @@ struct Group<'a> {
 pub(super) struct Turn {
     /// Whether no other member is down or being replaced.
     pub is_due: bool,
-    /// The start of the group's first handover that has not ended.
-    pub handover_start_ms: Option<u64>,
+    pub pauses: Pauses,
 }
 
 impl Turn {
-    /// An unhealthy instance loses nothing by its pause, so it needs no turn. But one that was healthy when another member's
-    /// handover began may only lack its quorum, and be the last to have the data.
+    /// An instance without a program loses nothing by its pause. One that only fails its checks may serve all the same, or
+    /// be the last to have the data. If it has failed them since before the handovers, their new instances may need its
+    /// successor for a quorum, so it waits for them only until they have run for a third of their deadline.
     pub(super) fn admits(self, old: &Placement, situation: &Situation<'_>) -> bool {
-        let (memory, id) = (situation.memory, &old.instance);
-        let was_healthy =
-            self.handover_start_ms.is_some_and(|start_ms| memory.has_lost_health_after(id, start_ms));
-        self.is_due || !(memory.is_healthy(id) || was_healthy)
+        if self.is_due || situation.memory.is_healthy(&old.instance) {
+            return self.is_due;
+        }
+        let has_waited = |(first_ms, last_ms): (u64, u64)| {
+            !situation.memory.has_lost_health_after(&old.instance, first_ms)
+                && situation.now_ms.saturating_sub(last_ms) >= situation.timing.healthy_deadline_ms / 3
+        };
+        !has_program(old, situation) || self.pauses.handovers_ms.map_or(!self.pauses.has_crash, has_waited)
     }
+}
+
+fn has_program(placement: &Placement, situation: &Situation<'_>) -> bool {
+    situation.world.instances.get(&placement.instance).is_some_and(|seen| seen.facts.pid != 0)
 }
 
 impl<'a> Turns<'a> {
@@ -44,13 +69,23 @@ impl<'a> Turns<'a> {
     pub(super) fn new(services: &[&'a DesiredService], situation: &Situation<'_>) -> Self {
         let mut turns = Self::default();
         for (service, key) in services.iter().filter_map(|service| Some((*service, group_of(service)?))) {
+            if service.volumes.iter().any(VolumeSet::is_switching) {
+                turns.take(service, situation.now_ms);
+            }
             for (region, want) in service.target.iter().flat_map(|target| &target.regions) {
                 let here = InRegion::sort(service, region, *want, situation);
                 if here.has_pause(service, situation) {
                     let group = turns.0.entry(key).or_default();
                     group.holders.push(&service.cluster);
-                    let starts = [group.handover_start_ms, here.handover_start_ms(service, situation)];
-                    group.handover_start_ms = starts.into_iter().flatten().min();
+                    group.pauses.has_crash |= here.down(situation).any(|old| !has_program(old, situation));
+                    for new in here.handovers(service, situation) {
+                        let age_ms = if has_program(new, situation) {
+                            situation.memory.waited_for(new, situation.now_ms)
+                        } else {
+                            0
+                        };
+                        group.pauses.add_handover(new.placed_ms, situation.now_ms.saturating_sub(age_ms));
+                    }
                 }
             }
         }
@@ -61,13 +96,15 @@ impl<'a> Turns<'a> {
         let group = group_of(service).and_then(|key| self.0.get(&key));
         Turn {
             is_due: group.is_none_or(|group| group.holders.iter().all(|holder| **holder == service.cluster)),
-            handover_start_ms: group.and_then(|group| group.handover_start_ms),
+            pauses: group.map(|group| group.pauses).unwrap_or_default(),
         }
     }
 
-    pub(super) fn take(&mut self, service: &'a DesiredService) {
+    pub(super) fn take(&mut self, service: &'a DesiredService, now_ms: u64) {
         if let Some(key) = group_of(service) {
-            self.0.entry(key).or_default().holders.push(&service.cluster);
+            let group = self.0.entry(key).or_default();
+            group.holders.push(&service.cluster);
+            group.pauses.add_handover(now_ms, now_ms);
         }
     }
 }

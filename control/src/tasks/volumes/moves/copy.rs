@@ -95,7 +95,9 @@ impl MoveTask {
         let deadline = Instant::now() + PREPARE_WITHIN;
         while self.note(MoveEvent::CaughtUp).await? != MovePhase::Switching {
             if Instant::now() > deadline {
-                return Err(MoveError::Switch("the instance is being replaced all the time".to_owned()));
+                return Err(MoveError::Switch(
+                    "deploys have replaced its instance or its cluster's members all the time".to_owned(),
+                ));
             }
             sleep(SHORT_PASS).await;
         }
