@@ -183,6 +183,13 @@ impl Builds {
             (Err(BuildError::Step(_) | BuildError::NoOutcome), Some(bytes)) if is_full => {
                 Err(BuildError::Quota(bytes))
             }
+            // Podman frees the space of a layer that did not fit.
+            (Err(BuildError::Step(why)), Some(bytes)) if job.order.recipe.makes_image => {
+                Err(BuildError::Step(format!(
+                    "{why}. If it lacked space: a layer needs room twice, and the organization's quota of disk gives a build {}",
+                    format_size(bytes)
+                )))
+            }
             (delivered, _) => delivered,
         };
         // The next build needs room beside the cache.

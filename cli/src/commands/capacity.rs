@@ -99,14 +99,10 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
 }
 
 async fn move_all(api: &Api) -> Outcome<RebalancePlan> {
-    let (mut all, mut round) = (RebalancePlan::default(), RebalancePlan::default());
-    if let Some(cluster) = api.get_as::<RebalancePlan>(PATH).await?.pending.first() {
-        out::note(&format!(
-            "warning: an earlier command's move of {} is pending. This one waits for its end, but can't tell whether it \
-             succeeds; `atoll nodes capacity` shows that",
-            out::harmless(cluster)
-        ));
-    }
+    // The moves of an earlier command are checked like this one's own.
+    let (mut all, mut round) = (RebalancePlan::default(), api.get_as::<RebalancePlan>(PATH).await?);
+    round.moves = std::mem::take(&mut round.pending_moves);
+    note_moves("already moving", &round);
     for _ in 0..ROUNDS_MAX {
         let next = next_round(api, &round).await?;
         if let Some(InstanceMove { cluster, from, .. }) =

@@ -113,7 +113,11 @@ pub struct RebalancePlan {
     pub moves: Vec<InstanceMove>,
     /// The services whose instances from an earlier round are not replaced yet, as `org/app/service`.
     pub pending: Vec<String>,
-    /// The instances of the services that were asked for, or whose moves have just started, without those that drain.
+    /// The moves of those services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub pending_moves: Vec<InstanceMove>,
+    /// The instances of the services that were asked for, or whose moves are pending or have just started, without those that drain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub instances: Vec<InstanceLocation>,

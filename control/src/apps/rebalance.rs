@@ -19,6 +19,8 @@ pub(crate) struct Round {
     pub moves: Vec<(Placement, NodeName)>,
     /// Services with a move of an earlier round. They count twice on the hosts, so nothing is planned meanwhile.
     pub pending: Vec<ClusterName>,
+    /// Their instances that have yet to leave, each with the host of its service's newest instance.
+    pub pending_moves: Vec<(Placement, NodeName)>,
 }
 
 pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
@@ -34,7 +36,9 @@ pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
         let Some(spec) = movable_spec(store, &service) else { continue };
         let mut placements = store.list::<Placement>(&format!("{}/", service.cluster));
         placements.retain(|one| one.state == PlacementState::Run);
-        if placements.iter().any(|one| one.restart == marker() && serves(one)) {
+        if let Some(leaving) = placements.iter().find(|one| one.restart == marker() && serves(one)) {
+            let newest = placements.iter().max_by_key(|one| one.placed_ms).unwrap_or(leaving);
+            round.pending_moves.push((leaving.clone(), newest.host.clone()));
             round.pending.push(service.cluster);
             continue;
         }

@@ -21,12 +21,17 @@ pub(crate) const JOB_VOLUMES: &str = "volumes";
 pub(crate) struct EphemeralStorage {
     folder: PathBuf,
     pub limit_bytes: Option<u64>,
+    is_job: bool,
 }
 
 impl EphemeralStorage {
     /// `folder` is the instance's.
     pub(crate) fn new(folder: &Path, instance: &InstanceRecord) -> Self {
-        Self { folder: folder.to_owned(), limit_bytes: instance.spec.program_disk_bytes() }
+        Self {
+            folder: folder.to_owned(),
+            limit_bytes: instance.spec.program_disk_bytes(),
+            is_job: instance.is_job,
+        }
     }
 
     /// The parent of [`FILES`].
@@ -43,7 +48,7 @@ impl EphemeralStorage {
         let Some(limit_bytes) = self.limit_bytes else { return Ok(None) };
         self.remove_files()?;
         let failure =
-            uses_images.then(|| image(&self.folder).create(limit_bytes, Provisioning::Thin).err()).flatten();
+            uses_images.then(|| create_image(&self.folder, limit_bytes, self.is_job).err()).flatten();
         private_dir(&self.root())?;
         Ok(failure.map(measured_warning))
     }
@@ -61,10 +66,17 @@ impl EphemeralStorage {
         [LIMITED, FILES, TEMPORARY].iter().try_for_each(|name| remove_tree(&self.folder.join(name)))
     }
 
+    /// The space of its image, if that is allocated in full and so can't fill the disk any further.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        let image = image(&self.folder);
+        image.allocated_bytes().filter(|_| !image.has_holes()).unwrap_or(0)
+    }
+
     /// The space that a restart would free: the deployed files don't count.
     pub(crate) fn written_bytes(&self, instance: &InstanceRecord) -> u64 {
         let deployed = instance.spec.bundle.as_ref().filter(|_| instance.spec.image.is_none());
         let own_bytes = match image(&self.folder).allocated_bytes() {
+            Some(_) if self.reserved_bytes() > 0 => 0,
             Some(bytes) => bytes.saturating_sub(deployed.map_or(0, |bundle| bundle.size)),
             None => changed_since(&self.root().join(FILES), instance.started_ms)
                 .saturating_add(disk_usage(&self.temporary())),
@@ -76,6 +88,13 @@ impl EphemeralStorage {
 /// Says that a limit is not enforced by an image.
 pub(crate) fn measured_warning(cause: impl Display) -> String {
     format!("it is killed beyond its `resources.disk`, instead of getting an error: {cause}")
+}
+
+/// Makes an instance's empty image. A thin one would turn read-only on a full disk, which costs a job only its run.
+pub(crate) fn create_image(folder: &Path, limit_bytes: u64, is_job: bool) -> io::Result<()> {
+    let image = image(folder);
+    image.remove()?;
+    if is_job { image.create(limit_bytes, Provisioning::Thin) } else { image.create_reserved(limit_bytes) }
 }
 
 /// The image that the volumes in a job's folder may have.
@@ -96,7 +115,8 @@ mod tests {
     #[test]
     fn the_volumes_of_a_job_outlive_its_preparation_and_not_its_eviction() {
         let folder = tempfile::tempdir().unwrap();
-        let storage = EphemeralStorage { folder: folder.path().to_owned(), limit_bytes: Some(1 << 20) };
+        let storage =
+            EphemeralStorage { folder: folder.path().to_owned(), limit_bytes: Some(1 << 20), is_job: true };
         let volume = folder.path().join(JOB_VOLUMES).join("data");
         private_dir(&volume).and_then(|()| storage.reset(false)).unwrap();
         assert!(volume.exists());

@@ -95,8 +95,13 @@ impl DiskImage {
             && removexattr(&self.folder, ABSENT_ATTRIBUTE) == Err(Errno::ROFS)
     }
 
-    /// Whether a thick image has lost some of its space.
+    /// Whether it can take more of the host's disk: it is thin, or has lost some of its space.
     pub(crate) fn has_holes(&self) -> bool {
+        self.file.metadata().is_ok_and(|file| file.blocks() * 512 < file.len())
+    }
+
+    /// Whether a volume's image has less space than its size needs. Its file may be longer after a growth that failed.
+    pub(crate) fn lacks_allocation(&self) -> bool {
         self.geometry()
             .zip(self.allocated_bytes())
             .is_some_and(|(geometry, bytes)| bytes < geometry.file_bytes())
@@ -104,7 +109,7 @@ impl DiskImage {
 
     /// Takes the space of a thick image again where it has holes: `fstrim` punches them through the loop device.
     pub(crate) fn reallocate(&self) -> io::Result<()> {
-        self.geometry().filter(|_| self.has_holes()).map_or(Ok(()), |geometry| self.allocate(geometry))
+        self.geometry().map_or(Ok(()), |geometry| self.allocate(geometry))
     }
 
     /// Makes an empty image and mounts it. A failure leaves nothing behind.
@@ -133,6 +138,15 @@ impl DiskImage {
             self.set_geometry(geometry)
         };
         format().inspect_err(|_| drop(self.remove()))
+    }
+
+    /// Makes an image for files that a program may miss. It is thick unless that would take over half of the room that is
+    /// left for apps.
+    pub(crate) fn create_reserved(&self, size_bytes: u64) -> io::Result<()> {
+        let space = DiskSpace::of(self.file.parent().unwrap_or(&self.file))?;
+        let available = space.free_bytes.saturating_sub(space.reserve_bytes());
+        let has_room = Geometry::new(size_bytes).file_bytes() <= available / 2;
+        self.create(size_bytes, if has_room { Provisioning::Thick } else { Provisioning::Thin })
     }
 
     /// Mounts the image, unless it is mounted. `mount` reuses a loop device that still has the file.

@@ -82,7 +82,15 @@ async fn check(
     }
     let dumps = context.storage.disk.take_dumps();
     let Some(volumes) = blocking(context, measure_volumes).await.flatten() else { return false };
-    context.storage.disk.publish(&writers, &volumes);
+    let mut users = writers.clone();
+    let add_images = move |context: &HostContext| {
+        for (record, bytes) in &mut users {
+            let storage = EphemeralStorage::new(&context.folder_of(&record.instance), record);
+            *bytes = bytes.saturating_add(storage.reserved_bytes());
+        }
+        users
+    };
+    context.storage.disk.publish(&blocking(context, add_images).await.unwrap_or_default(), &volumes);
     let space = disk_space(context).await;
     let folders = volumes.iter().filter(|volume| volume.is_on_data_disk && volume.image_bytes.is_none());
     let sizes = BTreeMap::from_iter(folders.clone().map(|volume| (volume.set.clone(), volume.data_bytes)));

@@ -56,6 +56,7 @@ pub(super) struct Plan {
     /// Where the sidecar has to listen before the program starts.
     ports: Vec<u32>,
     is_isolated: bool,
+    is_job: bool,
     /// A container has it in any network.
     hostname: Option<String>,
     identity: Option<NetworkIdentity>,
@@ -113,6 +114,7 @@ impl Instance {
             status: self.sidecar.status.clone(),
             ports: self.listener_ports().map(u32::from).collect(),
             is_isolated: self.saved.is_isolated,
+            is_job: self.saved.is_job,
             hostname: identity::hostname(&self.saved),
             identity: self.context.network_identity(&self.saved),
         })
@@ -323,9 +325,10 @@ impl Plan {
             return Ok(ContainerDisk::default());
         }
         let (folder, spec, mounts) = (self.folder.clone(), self.spec.clone(), around.mounts.clone());
-        let declared = image.config.volumes();
-        let disk =
-            tokio::task::spawn_blocking(move || ContainerDisk::create(&folder, &spec, &declared, &mounts));
+        let (declared, is_job) = (image.config.volumes(), self.is_job);
+        let disk = tokio::task::spawn_blocking(move || {
+            ContainerDisk::create(&folder, &spec, is_job, &declared, &mounts)
+        });
         let disk = disk.await.map_err(|cause| cause.to_string())??;
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
         for volume in &disk.volumes {

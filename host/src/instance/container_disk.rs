@@ -2,7 +2,6 @@
 
 use crate::container::Mount;
 use crate::disk::ephemeral;
-use crate::disk::image::Provisioning;
 use crate::state::InstanceRecord;
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
@@ -28,6 +27,7 @@ impl ContainerDisk {
     pub(super) fn create(
         folder: &Path,
         spec: &ServiceSpec,
+        is_job: bool,
         declared: &[String],
         mounts: &[Mount],
     ) -> Result<Self, String> {
@@ -39,7 +39,7 @@ impl ContainerDisk {
             ));
         }
         let image = ephemeral::image(folder);
-        if let Err(cause) = image.remove().and_then(|()| image.create(limit_bytes, Provisioning::Thin)) {
+        if let Err(cause) = ephemeral::create_image(folder, limit_bytes, is_job) {
             return Ok(Self { failure: Some(cause), ..Self::default() });
         }
         let volume = |(index, target)| {

@@ -38,7 +38,8 @@ pub(super) struct FinalSearch {
 impl FinalSearch {
     /// Returns the lines for the program's output. Blocks.
     pub(super) fn run(mut self) -> Vec<String> {
-        // Nothing has mounted it since a reboot.
+        // After an error, only a new mount makes its files readable again. Nothing has mounted it since a reboot.
+        let _is_read_as_it_is = self.image.has_failed() && self.image.unmount().is_err();
         if self.image.exists()
             && let Err(cause) = self.image.mount(Provisioning::Thin)
         {

@@ -399,7 +399,10 @@ async fn unpack_files(
     };
     let result = context.storage.bundles.prepare(&record.cluster, bundle, say, &root, FILES, before).await;
     result.map_err(|error| match limit_bytes.map(format_size) {
-        Some(limit) => format!("{error} (its files count toward its `resources.disk` of {limit})"),
+        Some(limit) if record.build.is_some() => {
+            format!("its source may take {limit}, which is half of the organization's quota of disk: {error}")
+        }
+        Some(limit) => format!("its files count toward its `resources.disk` of {limit}: {error}"),
         None => error,
     })?;
     if spec.built.is_some() && record.build.is_none() && spec.image.is_none() {

@@ -2,7 +2,7 @@
 //! that is still in a dump.
 
 use super::Instance;
-use crate::disk::DiskSpace;
+use crate::disk::{DiskPressure, DiskSpace, ephemeral};
 use crate::runtime_class::RuntimeClass;
 use crate::supervisor::Event;
 use crate::volumes::RESTORED_DUMP_FOLDER;
@@ -22,6 +22,8 @@ pub(super) struct Shortages {
     has_read_only_volumes: bool,
     /// Whether the image of its volumes has holes, for which the host's disk has no room.
     lacks_reservation: bool,
+    /// Whether the image with its files outside of volumes is read-only after an error.
+    has_read_only_files: bool,
     has_restored_dump: bool,
     oom_kills: u64,
 }
@@ -48,8 +50,11 @@ impl Shortages {
             ),
             (false, false) => None,
         };
+        let files =
+            "an error of the host's disk has made its files read-only; it restarts when that disk has room";
         [
             image.map(str::to_owned),
+            self.has_read_only_files.then(|| files.to_owned()),
             self.has_full_volumes.then(volumes),
             self.has_restored_dump.then(dump),
             self.oom_warning(),
@@ -88,7 +93,17 @@ impl Instance {
         });
         let (space, (has_read_only_volumes, lacks_reservation), has_restored_dump, oom_kills) =
             measurement.await.unwrap_or_default();
-        let repeats = space.is_some() || has_restored_dump || (has_cgroup && self.program.process.is_some());
+        let folder = self.folder.clone();
+        let own_image = spawn_blocking(move || {
+            let image = ephemeral::image(&folder);
+            (image.exists(), image.has_failed(), DiskPressure::at(&folder))
+        });
+        let (has_image, has_read_only_files, pressure) =
+            own_image.await.unwrap_or((false, false, DiskPressure::None));
+        let repeats = space.is_some()
+            || has_image
+            || has_restored_dump
+            || (has_cgroup && self.program.process.is_some());
         self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
         let has_full_volumes =
             space.is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT));
@@ -96,12 +111,17 @@ impl Instance {
             has_full_volumes,
             has_read_only_volumes,
             lacks_reservation,
+            has_read_only_files,
             has_restored_dump,
             oom_kills,
         };
-        if has_read_only_volumes && !lacks_reservation && self.program.process.is_some() {
-            let cause = "stopped, because an error of the host's disk has made its volumes read-only";
-            self.tasks.spawn(async { Event::Restart(cause.to_owned()) });
+        // Below the reserve, its files could not be retained.
+        let repairs_files = has_read_only_files && pressure == DiskPressure::None && !self.saved.is_job;
+        if ((has_read_only_volumes && !lacks_reservation) || repairs_files) && self.program.process.is_some()
+        {
+            let what = if repairs_files { "files" } else { "volumes" };
+            let cause = format!("stopped, because an error of the host's disk has made its {what} read-only");
+            self.tasks.spawn(async { Event::Restart(cause) });
         }
         let previous = std::mem::replace(&mut self.inputs.shortages, shortages);
         if let Some(warning) = shortages.oom_warning().filter(|_| oom_kills > previous.oom_kills) {

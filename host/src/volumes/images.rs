@@ -103,7 +103,11 @@ impl Volumes {
     /// Gives a set's image the space that it has lost.
     pub(crate) fn reallocate(&self, set: &ObjectId) -> io::Result<()> {
         let image = self.image_of(set);
-        if image.has_holes() { self.lock_images().and_then(|_lock| image.reallocate()) } else { Ok(()) }
+        if image.lacks_allocation() {
+            self.lock_images().and_then(|_lock| image.reallocate())
+        } else {
+            Ok(())
+        }
     }
 
     /// Mounts an image anew, which replays its journal as after a reboot. The caller must hold the set's lock.

@@ -6,14 +6,14 @@ use crate::apps::rebalance::{self, Round};
 use crate::state::store::Change;
 use crate::state::store::objects::{Placement, PlacementState};
 use atoll_api_types::nodes::{InstanceLocation, InstanceMove, RebalancePlan};
-use atoll_model::ClusterName;
-use axum::extract::Query;
-use serde::Deserialize;
-
+use atoll_model::{ClusterName, NodeName};
 use axum::Json;
+use axum::extract::Query;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use serde::Deserialize;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Deserialize)]
 pub(in crate::api) struct PlanQuery {
@@ -30,9 +30,10 @@ pub(in crate::api) async fn show(
     Query(query): Query<PlanQuery>,
 ) -> Json<RebalancePlan> {
     let clusters = query.services.split(',').filter_map(|name| name.parse().ok()).take(rebalance::MOVES_MAX);
-    Json(api.store.read(|store| RebalancePlan {
-        instances: instances(store, clusters),
-        ..view(&rebalance::plan(store, &api.world()))
+    Json(api.store.read(|store| {
+        let round = rebalance::plan(store, &api.world());
+        let clusters = BTreeSet::from_iter(clusters.chain(round.pending.iter().cloned()));
+        RebalancePlan { instances: instances(store, clusters.into_iter()), ..view(&round) }
     }))
 }
 
@@ -70,14 +71,16 @@ pub(in crate::api) async fn cancel(
 }
 
 fn view(round: &Round) -> RebalancePlan {
-    let moves = round.moves.iter().map(|(placement, target)| InstanceMove {
+    let describe = |(placement, target): &(Placement, NodeName)| InstanceMove {
         instance: placement.instance.to_string(),
         cluster: placement.cluster.to_string(),
         from: placement.host.to_string(),
         to: target.to_string(),
-    });
+    };
+    let [moves, pending_moves] =
+        [&round.moves, &round.pending_moves].map(|all| all.iter().map(describe).collect());
     let pending = round.pending.iter().map(ToString::to_string).collect();
-    RebalancePlan { moves: moves.collect(), pending, instances: Vec::new() }
+    RebalancePlan { moves, pending, pending_moves, instances: Vec::new() }
 }
 
 fn instances(store: &Change<'_>, clusters: impl Iterator<Item = ClusterName>) -> Vec<InstanceLocation> {

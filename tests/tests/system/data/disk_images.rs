@@ -220,7 +220,7 @@ fn a_build_stays_within_the_quota_of_disk() {
 }
 
 #[test]
-fn a_limit_of_disk_holds_for_a_job_s_volumes_and_keeps_data_through_a_reboot() {
+fn a_limit_of_disk_holds_for_a_job_s_volumes_and_keeps_data_through_faults() {
     require!("basics", "root", "loop", "ext4");
     let mut ledger = Ledger::start(&["cdg"], "size = '20MiB'");
     let _guard = UnmountGuard(ledger.platform.data());
@@ -231,15 +231,31 @@ fn a_limit_of_disk_holds_for_a_job_s_volumes_and_keeps_data_through_a_reboot() {
     let job = ledger.run(&["run", "ledger/web", "--", "sh", "-c", "head -c 30M /dev/zero >$VOLUME_DATA/log"]);
     assert!(format!("{job:?}").contains("No space left"), "{job:?}");
 
-    let write = "mkdir uploads; echo a-picture >uploads/one; sync -f .";
-    let _written = ledger.run(&["exec", "ledger/web", "--", "sh", "-c", write]).expect_code(0);
-    let instance = ledger.platform.instances("ledger").remove(0);
-    processes::signal(ledger.platform.node("cdg1", "host").pid, Signal::STOP);
-    let pid = instance["pid"].as_u64().unwrap() as u32;
-    processes::signal(pid, Signal::KILL);
-    drop(UnmountGuard(ledger.platform.data()));
-    ledger.platform.restart(HOSTS[0], Signal::KILL);
-    wait_until("its files are retained", TIMEOUT, || {
-        ledger.platform.atoll().run(&["volumes", "retained", "ledger"]).stdout.contains("uploads")
-    });
+    let (platform, atoll) = (&ledger.platform, ledger.platform.atoll());
+    let write = || {
+        let words = [
+            "exec",
+            "ledger/web",
+            "--",
+            "sh",
+            "-c",
+            "mkdir uploads && echo a-picture >uploads/one && sync -f .",
+        ];
+        wait_until("it takes a file", TIMEOUT, || atoll.run(&words).code == 0);
+        platform.instances("ledger").remove(0)
+    };
+    let archives = || atoll.run(&["volumes", "retained", "ledger"]).stdout.matches("uploads").count();
+    let folder =
+        platform.data().join(format!("nodes/cdg1-host/instances/{}/disk", write()["id"].as_str().unwrap()));
+    assert!(folder.with_extension("img").metadata().unwrap().blocks() * 512 > 20 << 20);
+    let device = rustix::fs::minor(folder.metadata().unwrap().dev());
+    fs::write(format!("/sys/fs/ext4/loop{device}/trigger_fs_error"), "test").unwrap();
+    wait_until("its files are retained after an error", TIMEOUT, || archives() == 1);
+
+    let (program, host) = (write()["pid"].as_u64().unwrap() as u32, platform.node("cdg1", "host").pid);
+    processes::signal(host, Signal::STOP);
+    processes::signal(program, Signal::KILL);
+    drop(UnmountGuard(platform.data()));
+    processes::signal(host, Signal::KILL);
+    wait_until("its files are retained after a reboot", TIMEOUT, || archives() == 2);
 }

@@ -3,6 +3,8 @@
 use crate::support::extra_host::ExtraHost;
 use atoll_testkit::{CliOutput, Load, Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 use std::time::Duration;
 
 /// Runs a command on the app `app`, whose service has these further keys.
@@ -115,8 +117,12 @@ fn a_move_that_does_not_finish_can_be_cancelled() {
     std::fs::write(flag, "").unwrap();
     let mut command = platform.operator().command().arg("rebalance").spawn().unwrap();
     wait_until("a successor is placed", Duration::from_secs(60), || ids().len() == 3);
+    let mut repeated = platform.operator().command().arg("rebalance").stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(repeated.stderr.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("already moving")));
     let output = platform.operator().run(&["rebalance", "--cancel", "-o", "json"]).expect_code(0);
     assert_eq!(output.json()["pending"][0], "globex/shop/web");
     assert_eq!(command.wait().unwrap().code(), Some(1), "a cancelled move is neither repeated nor counted");
+    assert_eq!(repeated.wait().unwrap().code(), Some(1));
     wait_until("the old instances are left", Duration::from_secs(60), || ids() == before);
 }
