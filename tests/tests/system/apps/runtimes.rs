@@ -205,7 +205,7 @@ const CASES: [Case; 20] = [
         // The image declares the second as a `VOLUME`.
         for folder in [".", "cache"] {
             let output = sh(&format!(
-                "busybox mkdir -p {folder}; busybox dd if=/dev/zero of={folder}/log bs=1M count=30"
+                "busybox mkdir -p {folder}; busybox dd if=/dev/zero of={folder}/log bs=1M count=30 conv=fsync"
             ));
             assert!(output.stderr.contains("No space left"), "{output:?}");
             let _has_room = sh(&format!("busybox rm {folder}/log; echo a >{folder}/small")).expect_code(0);
