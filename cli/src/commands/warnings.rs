@@ -41,7 +41,10 @@ pub(super) async fn note_before_deploy(api: &Api, app: &str, service: Option<&st
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.missing_volumes);
     note_lost_hosts(&status);
-    note_warnings(&status.quorum_warnings);
+    // A deploy may repair an unhealthy member, and control refuses one that does not.
+    if next.is_empty() || status.instances.iter().any(|instance| instance.state == InstanceState::Unknown) {
+        note_warnings(&status.quorum_warnings);
+    }
     let losses = Vec::from_iter(data_losses(&status, service, next));
     note_warnings(&losses);
     !losses.is_empty()

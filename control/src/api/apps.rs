@@ -352,10 +352,11 @@ pub(super) async fn deploy(
         if !options.leave_data && !is_preview {
             volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;
         }
-        // This comes second, because the same option confirms both, and clients warn of this one before a deploy.
-        if let Some(why) = quorum_loss.filter(|_| !options.leave_data) {
+        // This comes second, because the same option confirms both, and only the first loses data.
+        if let Some(why) = quorum_loss.clone().filter(|_| !options.leave_data) {
             return Err(Problem::conflict("would-lose-quorum", "A cluster would lose its quorum", why));
         }
+        warnings.extend(quorum_loss);
         let data = match &options.from_backup {
             Some(from) => seeding::plan(change, (&world, context.now_ms), (&caller.org, from), &compiled)?,
             None => seeding::SeedingPlan::default(),

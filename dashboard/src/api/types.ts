@@ -2352,12 +2352,14 @@ export type Ready = {
 
 /** One round of moves that evens the hosts out. */
 export type RebalancePlan = {
-  /** The instances of the services that were asked for, or whose moves have just started, without those that drain. */
+  /** The instances of the services that were asked for, or whose moves are pending or have just started, without those that drain. */
   instances?: InstanceLocation[];
   /** Empty if the hosts are even, or while `pending` is not. */
   moves: InstanceMove[];
   /** The services whose instances from an earlier round are not replaced yet, as `org/app/service`. */
   pending: string[];
+  /** The moves of those services. */
+  pending_moves?: InstanceMove[];
 };
 
 /** A place to which alerts go. */

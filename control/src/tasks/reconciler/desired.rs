@@ -260,6 +260,10 @@ impl DesiredState {
                 has_volumes: !revision.spec.volumes.is_empty(),
                 may_cluster: revision.spec.network_identity,
                 server_kind: ServerKind::of(&revision.spec),
+                has_new_command: placed
+                    .iter()
+                    .filter_map(|placed| find(&placed.placement.revision))
+                    .any(|present| command_of(&present.spec) != command_of(&revision.spec)),
                 requirements: Requirements::of(&revision.spec),
                 stops_first: fencing::stops_first(&revision.spec) || fails_alone,
                 regions: effective_regions::relocate(
@@ -454,4 +458,8 @@ pub(crate) struct ActiveRelease {
     pub spec: ReleaseSpec,
     /// The errors that count against its deploy's settings; `None` if only code has changed.
     pub error_scope: Option<ErrorScope>,
+}
+
+fn command_of(spec: &ServiceSpec) -> impl PartialEq {
+    (&spec.run, &spec.container.entrypoint, &spec.container.args)
 }

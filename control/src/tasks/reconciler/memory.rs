@@ -220,6 +220,12 @@ impl ObservationHistory {
         self.healthy_since.contains_key(id)
     }
 
+    /// Orders instances: first the one that has been unhealthy longest, and the healthy ones last.
+    #[must_use]
+    pub(crate) fn health_rank(&self, id: &InstanceId) -> u64 {
+        if self.is_healthy(id) { u64::MAX } else { self.healthy_until.get(id).copied().unwrap_or(0) }
+    }
+
     /// Whether the instance's process has stopped being healthy after this time.
     #[must_use]
     pub(crate) fn has_lost_health_after(&self, id: &InstanceId, time_ms: u64) -> bool {

@@ -58,6 +58,8 @@ pub(crate) struct Target {
     pub may_cluster: bool,
     /// It takes turns with the services of its app that have the same.
     pub server_kind: Option<ServerKind>,
+    /// Whether one of its instances runs another command.
+    pub has_new_command: bool,
     pub requirements: Requirements,
     /// The host of its shared volumes, once their owner has been placed.
     pub volume_host: Option<NodeName>,
@@ -151,7 +153,8 @@ pub(crate) fn plan<'a>(
     situation: &Situation<'_>,
 ) -> Vec<Action> {
     let mut load = PlannedLoad { now: load, situation: *situation, schedulers: BTreeMap::new() };
-    let services = Vec::from_iter(wanted);
+    let mut services = Vec::from_iter(wanted);
+    services.sort_by_cached_key(|service| turns::rank(service, situation));
     let (mut turns, mut all) = (Turns::new(&services, situation), Vec::new());
     for service in services {
         let actions = plan_service(service, turns.of(service), situation, &mut load);
@@ -202,7 +205,7 @@ fn plan_service(
     let regions = service.target.as_ref().map_or(&none, |target| &target.regions);
     let all: BTreeSet<&RegionName> =
         regions.keys().chain(service.placed.iter().map(|placed| &placed.placement.region)).collect();
-    let sorted: Vec<(&RegionName, u32, InRegion<'_>)> = all
+    let mut sorted: Vec<(&RegionName, u32, InRegion<'_>)> = all
         .into_iter()
         .map(|region| {
             let want = regions.get(region).copied().unwrap_or(0);
@@ -229,6 +232,14 @@ fn plan_service(
     });
     let mut actions = data::confirmations(service, situation);
     let may_cluster = service.target.as_ref().is_some_and(|target| target.may_cluster);
+    if may_cluster {
+        sorted.sort_by_cached_key(|(_, _, here)| {
+            here.down(situation)
+                .map(|old| situation.memory.health_rank(&old.instance))
+                .min()
+                .unwrap_or(u64::MAX)
+        });
+    }
     let mut pausing = BTreeSet::from_iter(
         sorted
             .iter()

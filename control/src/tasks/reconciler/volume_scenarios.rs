@@ -97,6 +97,11 @@ fn services_that_run_the_same_server_take_turns() {
         .map(|(name, port)| member(&simulation, name, port));
     assert_eq!(replaced(&simulation, &services), ["o/a/one", "o/a/other", "o/b/two"]);
 
+    // One with a new command may not have been a member.
+    let mut joining = services[1].clone();
+    joining.target.as_mut().unwrap().has_new_command = true;
+    assert_eq!(replaced(&simulation, &[services[0].clone(), joining]), ["o/a/two"]);
+
     // A member that is down comes first, and alone.
     let mut down = services[1].clone();
     down.placed[0].placement.instance = atoll_model::InstanceId::from_parts(9, 9);
@@ -110,8 +115,16 @@ fn services_that_run_the_same_server_take_turns() {
         simulation.world.instances.insert(&old.instance, seen);
         simulation.memory.observe_instance(time_ms, &simulation.world, old);
     };
-    set_state(&mut simulation, InstanceState::Unhealthy, 0);
+    set_state(&mut simulation, InstanceState::Healthy, 0);
+    set_state(&mut simulation, InstanceState::Unhealthy, 1);
     assert_eq!(replaced(&simulation, &services[..2]), ["o/a/one"]);
+
+    // Of those, the one that has failed first begins.
+    let mut first = services[1].clone();
+    let seen = simulation.world.instances.get(&first.placed[0].placement.instance).unwrap().clone();
+    first.placed[0].placement.instance = atoll_model::InstanceId::from_parts(8, 8);
+    simulation.world.instances.insert(&first.placed[0].placement.instance, seen);
+    assert_eq!(replaced(&simulation, &[services[0].clone(), first]), ["o/a/two"]);
 
     // `two` has begun, while `one` still has its old instance.
     let waiting = services[0].clone();

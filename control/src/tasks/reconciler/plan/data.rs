@@ -185,7 +185,7 @@ impl InRegion<'_> {
             .into_iter()
             .filter(|old| can_start(old) && (may_go_on || has_failed(old)) && turn.admits(old, situation));
         // Unhealthy ones lose nothing by the pause.
-        let next = candidates.min_by_key(|old| (is_healthy(old), &old.volumes));
+        let next = candidates.min_by_key(|old| (situation.memory.health_rank(&old.instance), &old.volumes));
         actions.extend(next.map(|old| Action::Place {
             cluster: service.cluster.clone(),
             revision: target.revision.clone(),
