@@ -40,6 +40,7 @@ mod sidecars;
 mod state;
 mod streams;
 mod supervisor;
+mod system_tools;
 mod systemd;
 mod telemetry;
 mod templates;

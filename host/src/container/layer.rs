@@ -5,7 +5,7 @@
 
 use super::engine::Engine;
 use super::error::ContainerError;
-use crate::disk::image::run_unconfined;
+use crate::system_tools::run_unconfined;
 use http::Method;
 use std::path::{Path, PathBuf};
 

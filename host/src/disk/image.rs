@@ -1,11 +1,11 @@
 //! A folder with a hard limit: an ext4 file system in the file beside it, on a loop device. All functions block.
 
 use super::DiskSpace;
+use crate::system_tools::{run, run_unconfined};
 use atoll_model::size::format_size;
 use atoll_process::files::private_dir;
 use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, major, minor, removexattr, setxattr};
 use rustix::io::Errno;
-use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -17,7 +17,6 @@ pub(crate) const SUFFIX: &str = ".img";
 const ATTRIBUTE: &str = "user.atoll.size";
 /// An attribute that no image has. Its removal is a write that changes nothing.
 const ABSENT_ATTRIBUTE: &str = "user.atoll.absent";
-const TOOLS_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 const MIB: u64 = 1 << 20;
 
 /// When an image takes its space from the host's disk.
@@ -260,26 +259,4 @@ pub fn mounts_below(data_dir: &Path) -> Vec<PathBuf> {
             .flat_map(children),
     );
     folders.filter(|folder| is_mount_point(folder) && DiskImage::at(folder.clone()).exists()).collect()
-}
-
-/// The node's unit has no loop devices, and neither the container engine nor its next run would see its mounts.
-pub(crate) fn run_unconfined(program: &str, arguments: &[&dyn AsRef<OsStr>]) -> io::Result<()> {
-    let arguments = arguments.iter().map(|argument| argument.as_ref());
-    match crate::systemd::transient_service("a disk image") {
-        Some(mut service) => {
-            let escaped = arguments.map(|argument| argument.to_string_lossy().replace('$', "$$"));
-            run(program, service.args(["--", program]).args(escaped))
-        }
-        None => run(program, Command::new(program).args(arguments)),
-    }
-}
-
-fn run(program: &str, command: &mut Command) -> io::Result<()> {
-    let output = command.env("PATH", TOOLS_PATH).output();
-    let output = output.map_err(|cause| io::Error::other(format!("cannot run {program}: {cause}")))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let message = Vec::from_iter(String::from_utf8_lossy(&output.stderr).split_whitespace()).join(" ");
-    Err(io::Error::other(format!("{program} has failed: {message:.300}")))
 }
