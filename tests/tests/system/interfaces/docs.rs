@@ -122,9 +122,10 @@ fn every_system_test_starts_by_naming_what_it_needs() {
         } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("docs.rs") {
             for test in std::fs::read_to_string(&path).unwrap().split("\n#[test]\n").skip(1) {
                 let (name, body) = test.split_once(" {\n").unwrap();
-                let first = body.lines().next().unwrap();
+                // A long list is wrapped.
+                let first = body.split(';').next().unwrap().split_whitespace().collect::<String>();
                 assert!(
-                    first.contains("require!(\"basics\""),
+                    first.trim_start_matches("atoll_testkit::").starts_with("require!(\"basics\""),
                     "{}: {name} must start with require!(\"basics\", ...)",
                     path.display()
                 );
