@@ -8,12 +8,13 @@ use std::fs;
 /// Listens at each `HOST:PORT` over TCP and UDP, and tells a client where it comes from and who has answered.
 const SERVER: &str = r#"
 import os, socket, sys, threading
+def respond(stream, client):
+    with stream:
+        if stream.recv(65536):
+            stream.sendall(f"HTTP/1.0 200 OK\r\n\r\n{client[0]} {os.environ['ATOLL_ADDRESS']}".encode())
 def streams(server):
     while True:
-        stream, client = server.accept()
-        with stream:
-            if stream.recv(65536):
-                stream.sendall(f"HTTP/1.0 200 OK\r\n\r\n{client[0]} {os.environ['ATOLL_ADDRESS']}".encode())
+        threading.Thread(target=respond, args=server.accept()).start()
 def datagrams(server):
     while True:
         client = server.recvfrom(99)[1]
@@ -328,10 +329,12 @@ fn members_that_are_replaced_together_meet_on_their_main_port() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let keys = |peer: &str| {
-        let probe = format!("import urllib.request as r; r.urlopen('http://{peer}:4000', timeout=2)");
+        let probe = format!(
+            "import socket; s = socket.create_connection(('{peer}', 4000), 2); s.send(b'?'); assert s.recv(9)"
+        );
         format!(
             "port = 4000\nprotocol = 'tcp'\nvolume = [{{ name = 'data' }}]\nrelease.strategy = 'immediate'\n\
-             min_healthy_time = '1s'\ncheck = [{{ kind = 'exec', run = ['python3', '-c', {probe:?}], timeout = '10s' }}]"
+             min_healthy_time = '1s'\ncheck = [{{ kind = 'exec', run = ['python3', '-Sc', {probe:?}], timeout = '10s' }}]"
         )
     };
     let services = [("a", ":4000", &*keys("b")), ("b", ":4000", &*keys("a"))];
