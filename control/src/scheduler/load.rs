@@ -28,7 +28,7 @@ impl Reservation {
                 .volumes
                 .iter()
                 .filter_map(|volume| volume.size_bytes)
-                .fold(spec.program_disk_bytes().unwrap_or(0), u64::saturating_add),
+                .fold(spec.container.disk_bytes.unwrap_or(0), u64::saturating_add),
             instances: 1,
         }
     }
