@@ -13,6 +13,7 @@ mod rollbacks;
 mod settings;
 mod suspension;
 mod tenant;
+mod volume_moves;
 
 use crate::testing::{Platform, healthy, shop};
 use atoll_wire::record::{Exit, instance::State};

@@ -5,7 +5,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::{Placement, PlacementState, Service};
 use crate::state::world::{InstanceState, World};
 use atoll_model::app::CompiledApp;
-use atoll_model::{AppName, NodeName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, NodeName, OrgName, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -35,6 +35,24 @@ pub(crate) fn has_peers(spec: &ServiceSpec) -> bool {
         && (!spec.cluster_peers.is_empty() || super::quotas::most_instances(spec) > 1)
 }
 
+/// Whether another member of an instance's cluster is stopping or starting, as in a rollback or a move.
+pub(crate) fn has_peer_in_handover(
+    store: &Change<'_>,
+    world: &World,
+    member: &Placement,
+    spec: &ServiceSpec,
+) -> bool {
+    let ClusterName { org, app, service } = &member.cluster;
+    let services = spec.cluster_peers.iter().chain([service]);
+    services.flat_map(|service| store.list::<Placement>(&format!("{org}/{app}/{service}/"))).any(|peer| {
+        let is_starting =
+            world.instances.get(&peer.instance).is_none_or(|seen| seen.state == InstanceState::Starting);
+        peer.volumes != member.volumes
+            && world.is_alive(&peer.host)
+            && (peer.state != PlacementState::Run || is_starting)
+    })
+}
+
 /// Fills in [`ServiceSpec::cluster_peers`].
 pub(crate) fn assign_peers(app: &mut CompiledApp) {
     let mut clusters = BTreeMap::<_, BTreeSet<ServiceName>>::new();
@@ -58,7 +76,7 @@ pub(crate) struct Members {
 struct ServiceMembers {
     spec: ServiceSpec,
     healthy: usize,
-    /// Those on live hosts, which a deploy of their service replaces first.
+    /// Unhealthy instances on live hosts, which a deploy of their service replaces first.
     unhealthy: usize,
     lost: usize,
 }

@@ -201,12 +201,15 @@ impl MoveStep<'_, '_> {
         Ok(MovePhase::Switching)
     }
 
-    /// Whether the instance is a member of a cluster, another of which a deploy or a restart may have stopped.
+    /// Whether the instance is a member of a cluster, another of which is being replaced, or may be at any moment.
     fn is_in_busy_cluster(&self, user: &Placement) -> bool {
         let (org, app) = (&user.cluster.org, &user.cluster.app);
         let revision = self.change.get::<Revision>(RevisionKey(&user.cluster, &user.revision));
         let deploy = || super::running(self.change, org, &self.change.get::<App>(AppKey(org, app))?.deploy);
-        revision.is_some_and(|revision| quorum::has_peers(&revision.spec)) && deploy().is_some()
+        revision.filter(|revision| quorum::has_peers(&revision.spec)).is_some_and(|revision| {
+            let world = self.context.world.borrow().clone();
+            deploy().is_some() || quorum::has_peer_in_handover(self.change, &world, user, &revision.spec)
+        })
     }
 
     fn stop_source(&mut self) -> Result<(), StoreError> {

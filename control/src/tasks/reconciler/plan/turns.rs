@@ -22,9 +22,9 @@ struct Group<'a> {
 /// The members of a group that don't run now.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Pauses {
-    /// Of the handovers that have not ended, when the first has begun, and when the last program has started.
+    /// The start of the earliest unfinished handover, and the latest start of a program in one.
     handovers_ms: Option<(u64, u64)>,
-    /// Whether one that is to be replaced has no program.
+    /// Whether a member that is to be replaced has no program.
     has_crash: bool,
 }
 

@@ -96,7 +96,7 @@ impl MoveTask {
         while self.note(MoveEvent::CaughtUp).await? != MovePhase::Switching {
             if Instant::now() > deadline {
                 return Err(MoveError::Switch(
-                    "deploys have replaced its instance or its cluster's members all the time".to_owned(),
+                    "its instance, or another member of its cluster, was being replaced or starting all the time".to_owned(),
                 ));
             }
             sleep(SHORT_PASS).await;
