@@ -81,6 +81,8 @@ pub(crate) struct Builds {
     pub(crate) caches: BuildCaches,
     config: BuildsConfig,
     keep_free_bytes: u64,
+    /// Whether disk images enforce the limit of a job, which is otherwise measured.
+    has_images: bool,
     node_plane: Channel,
     succeeded: Counter,
     failed: Counter,
@@ -103,6 +105,7 @@ impl Builds {
             ),
             config: config.builds.clone(),
             keep_free_bytes: config.bundles_keep_free_bytes.max(reserve_bytes / 4),
+            has_images: config.hard_disk_limits,
             node_plane,
             succeeded: metrics
                 .counter("atoll_host_builds_succeeded", "Builds whose result control has taken"),
@@ -126,8 +129,13 @@ impl Builds {
             loop {
                 tokio::time::sleep(pause).await;
                 let began = Instant::now();
-                if self.measure(job).await > self.config.disk_bytes {
+                let bytes = self.measure(job).await;
+                if bytes > self.config.disk_bytes {
                     return BuildError::Disk(self.config.disk_bytes);
+                }
+                // The cache and the source have one limit each.
+                if let Some(limit) = job.limit_bytes.filter(|limit| !self.has_images && bytes / 2 > *limit) {
+                    return BuildError::Quota(limit);
                 }
                 pause = MEASURE_EVERY.max(began.elapsed() * 5);
             }
@@ -278,5 +286,10 @@ mod tests {
         let exceeded = small.exceeded_limit(&job).await;
         assert!(matches!(small.finish(&job, Some(exceeded), None).await, Err(BuildError::Disk(50_000))));
         assert!(!cache.exists() && small.over_limit.get() == 1);
+
+        let (large, job) = (with(BuildsConfig::default()), BuildJob { limit_bytes: Some(1 << 20), ..job });
+        let cache = large.caches.open(&job.order, None).unwrap();
+        std::fs::write(cache.join("file"), vec![1; 3 << 20]).unwrap();
+        assert!(matches!(large.exceeded_limit(&job).await, BuildError::Quota(0x10_0000)));
     }
 }
