@@ -79,44 +79,37 @@ impl Instance {
         let container_pid =
             self.saved.root_process().filter(|_| class == RuntimeClass::Container).map(|first| first.pid);
         let has_cgroup = class != RuntimeClass::Process;
-        let volumes = self.volume_limits();
+        let (volumes, folder) = (self.volume_limits(), self.folder.clone());
         let measurement = spawn_blocking(move || {
             let image =
                 set.as_ref().map(|set| store.image_of(set)).filter(|image| image.size_bytes().is_some());
             let space = image.as_ref().and_then(|image| DiskSpace::of(&image.folder).ok());
-            let has_holes = set.is_some_and(|set| store.reallocate(&set).is_err());
-            let faults = (image.is_some_and(|image| image.has_failed()), has_holes);
-            let has_dump = volumes
-                .iter()
-                .any(|volume| volume.folder.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok());
-            (space, faults, has_dump, cgroups.oom_kills(&instance, container_pid))
+            let own_image = ephemeral::image(&folder);
+            let shortages = Shortages {
+                has_full_volumes: space
+                    .is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT)),
+                lacks_reservation: set.is_some_and(|set| store.reallocate(&set).is_err()),
+                has_read_only_volumes: image.is_some_and(|image| image.has_failed()),
+                has_read_only_files: own_image.has_failed(),
+                has_restored_dump: volumes
+                    .iter()
+                    .any(|volume| volume.folder.join(RESTORED_DUMP_FOLDER).symlink_metadata().is_ok()),
+                oom_kills: cgroups.oom_kills(&instance, container_pid),
+            };
+            (
+                shortages,
+                space.is_some() || own_image.exists(),
+                DiskPressure::at(&folder) != DiskPressure::None,
+            )
         });
-        let (space, (has_read_only_volumes, lacks_reservation), has_restored_dump, oom_kills) =
-            measurement.await.unwrap_or_default();
-        let folder = self.folder.clone();
-        let own_image = spawn_blocking(move || {
-            let image = ephemeral::image(&folder);
-            (image.exists(), image.has_failed(), DiskPressure::at(&folder))
-        });
-        let (has_image, has_read_only_files, pressure) =
-            own_image.await.unwrap_or((false, false, DiskPressure::None));
-        let repeats = space.is_some()
-            || has_image
-            || has_restored_dump
-            || (has_cgroup && self.program.process.is_some());
+        let (shortages, has_image, has_disk_pressure) = measurement.await.unwrap_or_default();
+        let Shortages { has_read_only_volumes, lacks_reservation, has_read_only_files, oom_kills, .. } =
+            shortages;
+        let repeats =
+            has_image || shortages.has_restored_dump || (has_cgroup && self.program.process.is_some());
         self.inputs.resource_check = repeats.then(|| Instant::now() + INTERVAL);
-        let has_full_volumes =
-            space.is_some_and(|space| space.free_bytes < space.total_bytes / 100 * (100 - FULL_PERCENT));
-        let shortages = Shortages {
-            has_full_volumes,
-            has_read_only_volumes,
-            lacks_reservation,
-            has_read_only_files,
-            has_restored_dump,
-            oom_kills,
-        };
         // Below the reserve, its files could not be retained.
-        let repairs_files = has_read_only_files && pressure == DiskPressure::None && !self.saved.is_job;
+        let repairs_files = has_read_only_files && !has_disk_pressure && !self.saved.is_job;
         if ((has_read_only_volumes && !lacks_reservation) || repairs_files) && self.program.process.is_some()
         {
             let what = if repairs_files { "files" } else { "volumes" };
