@@ -127,7 +127,7 @@ impl fmt::Display for Failure {
             write!(f, "\n  {field}: {message}")?;
         }
         for line in &self.details {
-            write!(f, "\n    {}", out::harmless(line))?;
+            write!(f, "\n    {}", out::plain(line))?;
         }
         if let Some(fix) = &self.fix {
             write!(f, "\n  fix: {fix}")?;

@@ -121,9 +121,21 @@ fn json_harmless(text: &str) -> String {
     shown
 }
 
-/// Text that a program wrote: unchanged in a pipe, escaped on a terminal.
+/// Text that a program wrote: unchanged in a pipe, [plain] on a terminal.
 pub(crate) fn written(text: &str) -> String {
-    if is_terminal() { harmless(text) } else { text.to_owned() }
+    if is_terminal() { plain(text) } else { text.to_owned() }
+}
+
+/// A program's output without its colors (SGR sequences), and otherwise [harmless].
+pub(crate) fn plain(text: &str) -> String {
+    const CSI: &str = "\x1b[";
+    let mut parts = text.split(CSI);
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let after_parameters = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';' || c == ':');
+        plain.extend(after_parameters.strip_prefix('m').map_or([CSI, part], |rest| ["", rest]));
+    }
+    harmless(&plain)
 }
 
 pub(crate) fn is_terminal() -> bool {
@@ -268,6 +280,7 @@ mod tests {
         assert_eq!(cell(&json!(["a", 1, true])), "a,1,yes");
         assert_eq!(cell(&json!({"a": "b"})), "a=b");
         assert_eq!(cell(&json!("red\u{1b}[31m")), "red\\u{1b}[31m");
+        assert_eq!(plain("\x1b[1;31mERROR:\x1b[m 5m\x1b[2J\x1b["), "ERROR: 5m\\u{1b}[2J\\u{1b}[");
     }
 
     #[test]

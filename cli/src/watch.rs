@@ -1,6 +1,6 @@
 //! Follows a deploy to its end, across restarts of control.
 
-mod advice;
+pub(crate) mod advice;
 pub(crate) mod progress;
 
 use crate::api::{Api, encode};
@@ -121,20 +121,23 @@ async fn stream(
     }
 }
 
-/// Prints what is slow, with the last lines of the instance that causes it.
-async fn note_slow(api: &Api, progress: &mut Progress, slow: &SlowService) {
-    let path = format!("/v1/logs?instance={}&tail={SLOW_LINES}&follow=false", encode(&slow.instance));
+/// The last lines of each instance that a query selects, such as `app=shop`; none if they can't be read soon.
+pub(crate) async fn last_lines(api: &Api, query: &str, count: u32) -> Vec<String> {
     let read = async {
         let mut lines = Vec::new();
-        let mut events = api.events(&path).await.ok()?;
+        let mut events = api.events(&format!("/v1/logs?{query}&tail={count}&follow=false")).await.ok()?;
         while let Ok(Some(event)) = events.next().await {
             let data = serde_json::from_str::<Value>(&event.data).unwrap_or_default();
-            lines.extend(data["line"].as_str().map(out::harmless));
+            lines.extend(data["line"].as_str().map(out::plain));
         }
         Some(lines)
     };
-    // The reason is useful even without the lines.
-    let lines = tokio::time::timeout(LOOK_AGAIN, read).await.ok().flatten().unwrap_or_default();
+    tokio::time::timeout(LOOK_AGAIN, read).await.ok().flatten().unwrap_or_default()
+}
+
+/// Prints what is slow, with the last lines of the instance that causes it.
+async fn note_slow(api: &Api, progress: &mut Progress, slow: &SlowService) {
+    let lines = last_lines(api, &format!("instance={}", encode(&slow.instance)), SLOW_LINES).await;
     progress.clear();
     out::note(&out::harmless(&slow.text));
     lines.iter().for_each(|line| out::note(&format!("    {line}")));

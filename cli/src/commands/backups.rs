@@ -229,7 +229,7 @@ async fn verify(of: &str, global: &Global) -> Outcome {
         })
         .await;
         let test = test.into_inner().flatten();
-        let output = test.iter().flat_map(|test| &test.output).map(|line| out::harmless(line).to_string());
+        let output = test.iter().flat_map(|test| &test.output).map(|line| out::plain(line));
         result.map_err(|failure| failure.details(output))?;
         match &test {
             Some(RestoreTest { healthy: None, cause, .. }) => {

@@ -104,8 +104,10 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
             Ok((job, report)) if job.ended_ms.is_some() => {
                 // Its host may have forgotten it while control was away.
                 for line in decode::<JobReport>(&report)?.output.iter().filter(|_| !has_printed) {
-                    let text = out::written(&line.line);
-                    if as_notes { out::note(&format!("  {text}")) } else { out::data(&text) }
+                    match as_notes {
+                        true => out::note(&format!("  {}", out::plain(&line.line))),
+                        false => out::data(&out::written(&line.line)),
+                    }
                 }
                 return Ok(report);
             }

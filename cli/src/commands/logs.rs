@@ -350,7 +350,8 @@ fn show_line(fields: &Value, view: View) {
         shown.push_str(&out::for_stdout(Paint::Number(number), &out::harmless(&label(fields))));
         shown.push_str("  ");
     }
-    shown.push_str(&out::written(fields["line"].as_str().unwrap_or_default()));
+    let line = fields["line"].as_str().unwrap_or_default();
+    shown.push_str(&if view.as_notes { out::plain(line) } else { out::written(line) });
     if fields["cut"].as_bool().unwrap_or(false) {
         shown.push_str(&out::for_stdout(Paint::Dim, " [… the line was longer]"));
     }

@@ -5,11 +5,36 @@ use atoll_api_types::deploys::{Cause, FailureCode};
 
 const SIGKILL: i32 = 9;
 
+/// The cure for a well-known error in a program's output.
+pub(crate) fn for_output(lines: &[String], service: &str) -> Option<String> {
+    let wrote =
+        |phrases: &[&str]| lines.iter().any(|line| phrases.iter().all(|phrase| line.contains(phrase)));
+    let advice = if wrote(&["ModuleNotFoundError"]) || wrote(&["Cannot find module"]) {
+        format!("install the missing module with `service.{service}.build.install`, or add it to `files`")
+    } else if wrote(&["cannot open shared object file"]) {
+        format!("add the missing library to `service.{service}.build.packages`, or to its image")
+    } else if wrote(&["server does not support SSL"]) || wrote(&["SSL is not enabled on the server"]) {
+        "turn off TLS in the app's settings for its database: the platform encrypts that connection"
+            .to_owned()
+    } else if wrote(&["relation \"", "does not exist"])
+        || wrote(&["Table '", "doesn't exist"])
+        || wrote(&["no such table"])
+    {
+        format!(
+            "create its tables: name its migrations in `service.{service}.release_command`, run its setup script with \
+             `atoll run -- COMMAND`, or load its SQL with `atoll connect db < FILE`"
+        )
+    } else {
+        return None;
+    };
+    Some(advice)
+}
+
 /// Chooses by the cause's code and the program's end. Without either, it names the commands that show more.
 pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
     use FailureCode::*;
     let service = cause.service.as_deref().unwrap_or("NAME");
-    let wrote = |words: &str| cause.output.iter().any(|line| line.contains(words));
+    let of_output = || for_output(&cause.output, service);
     let executable = || {
         format!(
             "check that the program in `service.{service}.run` is executable, and in `files`, in the image or on the hosts"
@@ -17,7 +42,9 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
     };
     let advice = match (cause.code, cause.exit_status) {
         (Cancelled, _) => format!("`atoll audit -a {app}` shows who did, and when"),
-        (ReleaseCommand, _) => format!("make `service.{service}.release_command` exit with 0"),
+        (ReleaseCommand, _) => {
+            of_output().unwrap_or_else(|| format!("make `service.{service}.release_command` exit with 0"))
+        }
         (ScrubCommand, _) => format!("make `service.{service}.scrub_command` exit with 0"),
         (Restore, _) => format!("check the backup with `atoll backups {app}`"),
         (EdgeErrors, _) => format!(
@@ -34,10 +61,8 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
         _ if cause.signal == Some(SIGKILL) => {
             format!("if it ran out of memory, raise `service.{service}.resources.memory`")
         }
+        _ if let Some(advice) = of_output() => advice,
         (Program, _) | (_, Some(126 | 127)) => executable(),
-        _ if wrote("ModuleNotFoundError") || wrote("Cannot find module") => {
-            format!("install the missing module with `service.{service}.build.install`, or add it to `files`")
-        }
         (Unhealthy, _) => format!(
             "make {service} listen on $PORT and pass its check; if it starts slowly, raise `grace` in `[[service.{service}.check]]`"
         ),
@@ -55,6 +80,22 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn well_known_errors_get_their_cure() {
+        for (line, expected) in [
+            ("Error: The server does not support SSL connections", "turn off TLS"),
+            ("pq: SSL is not enabled on the server", "turn off TLS"),
+            ("error: relation \"posts\" does not exist", "create its tables"),
+            ("ProgrammingError: 1146 (42S02): Table 'app.notes' doesn't exist", "create its tables"),
+            ("ImportError: libX11.so.6: cannot open shared object file: No such file", "web.build.packages"),
+            ("FATAL:  role \"app\" does not exist", "release_command` exit with 0"),
+        ] {
+            let (output, service) = (vec![line.to_owned()], Some("web".into()));
+            let cause = Cause { code: FailureCode::ReleaseCommand, service, output, ..Cause::default() };
+            assert!(for_cause(&cause, "shop").contains(expected), "{line}");
+        }
+    }
 
     #[test]
     fn each_cause_names_a_key_or_a_command_whatever_its_text() {

@@ -5,6 +5,7 @@ use crate::api::{Api, encode};
 use crate::commands::logs;
 use crate::failure::{Failure, Outcome};
 use crate::out;
+use crate::watch::{advice, last_lines};
 use atoll_api_types::apps::AppStatus;
 use atoll_http_client::Client;
 use atoll_identity::crypto_provider;
@@ -24,15 +25,17 @@ const REDIRECTS_MAX: usize = 5;
 /// An app may listen before it has connected to its database.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
 const LOG_LINES: u32 = 30;
+/// A stack trace often pushes its message out of the lines that are shown.
+const SEARCHED_LINES: u32 = 200;
 
 /// Fails if the app answers with a server error.
 pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
-    let status: AppStatus = api.get_as(&format!("/v1/status/{}", encode(app))).await?;
+    let app_status: AppStatus = api.get_as(&format!("/v1/status/{}", encode(app))).await?;
     // A custom domain can lead anywhere, also into control's private network.
     let is_in_zone = |url: &Uri| {
         zone.is_none_or(|zone| url.host().is_some_and(|host| host.ends_with(&format!(".{zone}"))))
     };
-    let Some(url) = status.urls.iter().filter_map(|url| url.parse().ok()).find(is_in_zone) else {
+    let Some(url) = app_status.urls.iter().filter_map(|url| url.parse().ok()).find(is_in_zone) else {
         return Ok(());
     };
     let client = client(&url)?;
@@ -47,9 +50,12 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
         Ok((url, status)) if status.is_server_error() => {
             out::note(&format!("the last output of {app}:"));
             logs::note_tail(api, app, LOG_LINES).await;
-            return Err(Failure::failed(format!("{app} is deployed, but {url} answers {status}"))
-                .fix("correct what its output names, and deploy again. If it lacks tables, run its setup script with `atoll run -- COMMAND`, \
-                      or load its SQL with `atoll connect db < FILE`"));
+            let lines = last_lines(api, &format!("app={}", encode(app)), SEARCHED_LINES).await;
+            let public = app_status.services.iter().find(|service| service.public);
+            let advice = advice::for_output(&lines, public.map_or("NAME", |public| &public.service));
+            return Err(Failure::failed(format!("{app} is deployed, but {url} answers {status}")).fix(
+                advice.unwrap_or_else(|| "correct what its output names, and deploy again".to_owned()),
+            ));
         }
         // An API need not have a page at its root.
         Ok((url, StatusCode::NOT_FOUND)) => out::note(&format!(

@@ -121,9 +121,12 @@ h.SimpleHTTPRequestHandler.do_GET = get
     fs::write(folder.join("serve.py"), format!("{handler}{SERVER}")).unwrap();
     fs::write(folder.join("Procfile"), "web: python3 serve.py $PORT").unwrap();
     let failed = platform.atoll().run_in(&folder, &["launch", "--yes"]).expect_code(1);
-    for text in
-        ["broken is deployed, but https://broken.localhost", "/login answers 500", "no such table: users"]
-    {
+    for text in [
+        "broken is deployed, but https://broken.localhost",
+        "/login answers 500",
+        "no such table: users",
+        "`service.web.release_command`",
+    ] {
         assert!(failed.stderr.contains(text), "{failed:?}");
     }
 }
