@@ -429,7 +429,7 @@ fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(
 /// Describes a cluster that the deploy would leave without a majority, and what to do.
 fn quorum_loss(api: &Api, org: &OrgName, app: &CompiledApp, only: Option<&ServiceName>) -> Option<String> {
     let world = api.world();
-    let clusters = api.store.read(|store| crate::apps::quorum::at_risk(store, &world, org, &app.app));
-    let members = clusters.iter().find(|members| members.loses_quorum_by(app, only))?;
+    let clusters = api.store.read(|store| crate::apps::quorum::deployed(store, &world, org, &app.app));
+    let members = clusters.into_iter().find_map(|members| members.quorum_loss(app, only))?;
     Some(format!("{members}. {}, or accept that with --leave-data", members.remedy()))
 }

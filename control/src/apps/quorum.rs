@@ -29,6 +29,32 @@ impl ServerKind {
     }
 }
 
+/// Whether a service's command only keeps its instance running, as during a repair of its files.
+pub(crate) fn is_idle(spec: &ServiceSpec) -> bool {
+    let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
+    let words = parts.into_iter().flatten().flatten().flat_map(|argument| argument.split_whitespace());
+    let words = words.map(|word| word.rsplit('/').next().unwrap_or(word));
+    let is_wrapper = |word: &&str| matches!(*word, "sh" | "bash" | "busybox" | "-c" | "exec");
+    matches!(Vec::from_iter(words.skip_while(is_wrapper))[..], ["sleep", _] | ["tail", "-f" | "-F", "null"])
+}
+
+/// Groups services into clusters. A program that is [idle](is_idle) stays in the cluster with its port.
+fn clusters<'a>(
+    services: &[(&'a ServiceName, &'a ServiceSpec)],
+) -> Vec<Vec<(&'a ServiceName, &'a ServiceSpec)>> {
+    let mut clusters = BTreeMap::<ServerKind, Vec<_>>::new();
+    let (idle, active): (Vec<_>, Vec<_>) = services.iter().copied().partition(|(_, spec)| is_idle(spec));
+    for (name, spec) in active.into_iter().chain(idle) {
+        let Some(own) = ServerKind::of(spec) else { continue };
+        let has_its_port = |kind: &&ServerKind| {
+            spec.image.is_none() && matches!(kind, ServerKind::Program { port, .. } if *port == spec.port)
+        };
+        let former = is_idle(spec).then(|| clusters.keys().find(has_its_port).cloned()).flatten();
+        clusters.entry(former.unwrap_or(own)).or_default().push((name, spec));
+    }
+    clusters.into_values().collect()
+}
+
 /// Whether a service's instances may be members of a cluster.
 pub(crate) fn has_peers(spec: &ServiceSpec) -> bool {
     ServerKind::of(spec).is_some()
@@ -55,12 +81,13 @@ pub(crate) fn has_peer_in_handover(
 
 /// Fills in [`ServiceSpec::cluster_peers`].
 pub(crate) fn assign_peers(app: &mut CompiledApp) {
-    let mut clusters = BTreeMap::<_, BTreeSet<ServiceName>>::new();
-    for (name, kind) in app.services.iter().filter_map(|(name, spec)| Some((name, ServerKind::of(spec)?))) {
-        clusters.entry(kind).or_default().insert(name.clone());
+    let mut peers = BTreeMap::new();
+    for members in clusters(&Vec::from_iter(&app.services)) {
+        let names = BTreeSet::from_iter(members.iter().map(|(name, _)| (*name).clone()));
+        peers.extend(names.iter().map(|name| (name.clone(), names.clone())));
     }
     for (name, spec) in &mut app.services {
-        spec.cluster_peers = ServerKind::of(spec).map(|kind| clusters[&kind].clone()).unwrap_or_default();
+        spec.cluster_peers = peers.remove(name).unwrap_or_default();
         spec.cluster_peers.remove(name);
     }
 }
@@ -82,6 +109,22 @@ struct ServiceMembers {
 }
 
 impl Members {
+    fn add(&mut self, name: &ServiceName, spec: &ServiceSpec, placements: Vec<Placement>, world: &World) {
+        // For each set of volumes, whether an instance is healthy; `None` on a lost host.
+        let mut states = BTreeMap::<_, Option<bool>>::new();
+        for placement in placements.into_iter().filter(|placement| placement.state == PlacementState::Run) {
+            let (is_alive, seen) =
+                (world.is_alive(&placement.host), world.instances.get(&placement.instance));
+            let state = states.entry(placement.volumes).or_default();
+            *state =
+                (*state).max(is_alive.then(|| seen.is_some_and(|seen| seen.state == InstanceState::Healthy)));
+            self.lost_hosts.extend((!is_alive).then_some(placement.host));
+        }
+        let [healthy, unhealthy, lost] = [Some(true), Some(false), None]
+            .map(|wanted| states.values().filter(|state| **state == wanted).count());
+        self.services.insert(name.clone(), ServiceMembers { spec: spec.clone(), healthy, unhealthy, lost });
+    }
+
     fn count(&self, of: fn(&ServiceMembers) -> usize) -> usize {
         self.services.values().map(of).sum()
     }
@@ -99,15 +142,27 @@ impl Members {
         !self.lost_hosts.is_empty()
     }
 
-    /// Whether the deploy replaces a healthy member that the cluster needs even with those that it repairs first.
-    pub(crate) fn loses_quorum_by(&self, app: &CompiledApp, only: Option<&ServiceName>) -> bool {
-        let replaced = self.services.iter().filter(|(name, present)| {
-            only.is_none_or(|only| only == *name)
-                && app.services.get(*name).is_some_and(|next| !present.spec.runs_like(next))
-        });
-        let (healthy, repaired) =
-            replaced.fold((0, 0), |sum, (_, one)| (sum.0 + one.healthy, sum.1 + one.unhealthy));
-        healthy > 0 && self.is_at_risk(self.count(|one| one.healthy) + repaired)
+    /// Counts the instances of an idle service as down. Beside a single server, such a service is more likely a toolbox.
+    fn set_idle(&mut self, name: &ServiceName) {
+        let is_member = self.total() > 2;
+        if let Some(members) = self.services.get_mut(name).filter(|_| is_member) {
+            members.unhealthy += std::mem::take(&mut members.healthy);
+        }
+    }
+
+    /// The cluster during a deploy, if that replaces a healthy member that is needed even with those that it repairs first.
+    pub(crate) fn quorum_loss(mut self, app: &CompiledApp, only: Option<&ServiceName>) -> Option<Self> {
+        let (mut healthy, mut repaired) = (0, 0);
+        for (name, next) in app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
+            match self.services.get(name).filter(|present| !present.spec.runs_like(next)) {
+                Some(_) if is_idle(next) => self.set_idle(name),
+                Some(present) => {
+                    (healthy, repaired) = (healthy + present.healthy, repaired + present.unhealthy)
+                }
+                None => {}
+            }
+        }
+        (healthy > 0 && self.is_at_risk(self.count(|one| one.healthy) + repaired)).then_some(self)
     }
 
     /// How to get a member back.
@@ -130,7 +185,7 @@ impl fmt::Display for Members {
             let hosts = Vec::from_iter(self.lost_hosts.iter().map(NodeName::as_str)).join(", ");
             write!(f, "control has lost contact with {hosts}")?;
         } else {
-            write!(f, "an instance of `{}` is not healthy", self.names(|one| one.unhealthy))?;
+            write!(f, "an instance of `{}` is not healthy, or only sleeps", self.names(|one| one.unhealthy))?;
         }
         write!(
             f,
@@ -145,27 +200,28 @@ impl fmt::Display for Members {
 
 /// The clusters of an app that have a member that is down, and no majority while a healthy one is replaced.
 pub(crate) fn at_risk(store: &Change<'_>, world: &World, org: &OrgName, app: &AppName) -> Vec<Members> {
-    let mut clusters = BTreeMap::<ServerKind, Members>::new();
-    for service in store.list::<Service>(&format!("{org}/{app}/")) {
-        let Some(spec) = target_of(store, &service).map(|revision| revision.spec) else { continue };
-        let Some(kind) = ServerKind::of(&spec) else { continue };
-        let members = clusters.entry(kind).or_default();
-        // For each set of volumes, whether an instance is healthy; `None` on a lost host.
-        let mut states = BTreeMap::<_, Option<bool>>::new();
-        let placements = store.list::<Placement>(&format!("{}/", service.cluster));
-        for placement in placements.into_iter().filter(|placement| placement.state == PlacementState::Run) {
-            let (is_alive, seen) =
-                (world.is_alive(&placement.host), world.instances.get(&placement.instance));
-            let state = states.entry(placement.volumes).or_default();
-            *state =
-                (*state).max(is_alive.then(|| seen.is_some_and(|seen| seen.state == InstanceState::Healthy)));
-            members.lost_hosts.extend((!is_alive).then_some(placement.host));
+    let mut clusters = deployed(store, world, org, app);
+    clusters.retain(|members| members.is_at_risk(members.count(|one| one.healthy)));
+    clusters
+}
+
+/// The clusters of an app.
+pub(crate) fn deployed(store: &Change<'_>, world: &World, org: &OrgName, app: &AppName) -> Vec<Members> {
+    let services = store.list::<Service>(&format!("{org}/{app}/"));
+    let specs = services.iter().filter_map(|one| Some((&one.cluster.service, target_of(store, one)?.spec)));
+    let specs = Vec::from_iter(specs);
+    let observe = |services: Vec<(&ServiceName, &ServiceSpec)>| {
+        let mut members = Members::default();
+        for (name, spec) in &services {
+            members.add(name, spec, store.list(&format!("{org}/{app}/{name}/")), world);
         }
-        let [healthy, unhealthy, lost] = [Some(true), Some(false), None]
-            .map(|wanted| states.values().filter(|state| **state == wanted).count());
-        members.services.insert(service.cluster.service, ServiceMembers { spec, healthy, unhealthy, lost });
-    }
-    clusters.into_values().filter(|members| members.is_at_risk(members.count(|one| one.healthy))).collect()
+        services.iter().filter(|(_, spec)| is_idle(spec)).for_each(|(name, _)| members.set_idle(name));
+        members
+    };
+    clusters(&Vec::from_iter(specs.iter().map(|(name, spec)| (*name, spec))))
+        .into_iter()
+        .map(observe)
+        .collect()
 }
 
 /// Warns of `[[allow]]` rules that leave out the other members of a service's cluster.
@@ -219,6 +275,8 @@ mod tests {
             ("c", "run = ['python3'], port = 7001"),
             ("d", "run = ['python3'], port = 7001"),
             ("e", "run = ['python3'], port = 7002"),
+            ("g", "run = ['/bin/sleep', 'infinity'], port = 7002"),
+            ("h", "run = ['sh', '-c', 'sleep 5; exec redis-server'], port = 7002"),
         ];
         let text = format!(
             "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.f.image = 'redis:7'\n{}",
@@ -228,18 +286,20 @@ mod tests {
         assign_peers(&mut app);
         let peers =
             |spec: &ServiceSpec| String::from_iter(spec.cluster_peers.iter().map(ServiceName::as_str));
-        assert_eq!(Vec::from_iter(app.services.values().map(peers)), ["b", "a", "d", "c", "", ""]);
+        assert_eq!(Vec::from_iter(app.services.values().map(peers)), ["b", "a", "d", "c", "g", "", "e", ""]);
     }
 
     /// Whether a deploy of `a` is refused. Each service has its numbers of healthy, unhealthy and lost members.
     fn is_refused(services: &[(&str, [usize; 3])]) -> bool {
-        let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']";
+        let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']\n\
+                    service.idle.run = ['sh', '-c', 'tail -f /dev/null']";
         let app = atoll_manifest::parse(text, "atoll.toml", "/app".as_ref()).unwrap().compile();
         let service = |&(name, [healthy, unhealthy, lost]): &(&str, [usize; 3])| {
             (name.parse().unwrap(), ServiceMembers { healthy, unhealthy, lost, ..ServiceMembers::default() })
         };
         Members { services: services.iter().map(service).collect(), ..Members::default() }
-            .loses_quorum_by(&app, None)
+            .quorum_loss(&app, None)
+            .is_some()
     }
 
     #[test]
@@ -247,6 +307,14 @@ mod tests {
         let with_lost = |(healthy, lost)| is_refused(&[("a", [healthy, 0, lost])]);
         assert_eq!([(1, 1), (1, 2), (2, 1), (3, 1), (3, 2)].map(with_lost), [true; 5]);
         assert_eq!([(0, 1), (0, 3), (4, 1), (2, 0)].map(with_lost), [false; 4]);
+    }
+
+    #[test]
+    fn a_member_that_the_deploy_makes_idle_is_down() {
+        assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [1, 0, 0])]));
+        assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [0, 1, 0])]));
+        assert!(!is_refused(&[("b", [2, 0, 0]), ("idle", [1, 0, 0])]));
+        assert!(!is_refused(&[("a", [1, 0, 0]), ("idle", [1, 0, 0])]), "a toolbox");
     }
 
     #[test]

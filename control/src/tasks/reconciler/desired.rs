@@ -4,7 +4,7 @@ use super::baselines::ErrorScope;
 use super::plan::{DesiredService, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
-use crate::apps::quorum::ServerKind;
+use crate::apps::quorum::{self, ServerKind};
 use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{drains, effective_regions, fencing, release, suspension};
 use crate::scheduler::{Load, Requirements, Reservation};
@@ -260,10 +260,10 @@ impl DesiredState {
                 has_volumes: !revision.spec.volumes.is_empty(),
                 may_cluster: revision.spec.network_identity,
                 server_kind: ServerKind::of(&revision.spec),
-                has_new_command: placed
+                was_idle: placed
                     .iter()
                     .filter_map(|placed| find(&placed.placement.revision))
-                    .any(|present| command_of(&present.spec) != command_of(&revision.spec)),
+                    .any(|present| quorum::is_idle(&present.spec)),
                 requirements: Requirements::of(&revision.spec),
                 stops_first: fencing::stops_first(&revision.spec) || fails_alone,
                 regions: effective_regions::relocate(
@@ -458,8 +458,4 @@ pub(crate) struct ActiveRelease {
     pub spec: ReleaseSpec,
     /// The errors that count against its deploy's settings; `None` if only code has changed.
     pub error_scope: Option<ErrorScope>,
-}
-
-fn command_of(spec: &ServiceSpec) -> impl PartialEq {
-    (&spec.run, &spec.container.entrypoint, &spec.container.args)
 }

@@ -58,8 +58,8 @@ pub(crate) struct Target {
     pub may_cluster: bool,
     /// It takes turns with the services of its app that have the same.
     pub server_kind: Option<ServerKind>,
-    /// Whether one of its instances runs another command.
-    pub has_new_command: bool,
+    /// Whether one of its instances is [idle](crate::apps::quorum::is_idle).
+    pub was_idle: bool,
     pub requirements: Requirements,
     /// The host of its shared volumes, once their owner has been placed.
     pub volume_host: Option<NodeName>,

@@ -131,7 +131,7 @@ impl Simulation {
                 has_volumes: self.has_volumes,
                 may_cluster: self.may_cluster,
                 server_kind: None,
-                has_new_command: false,
+                was_idle: false,
                 volume_host: None,
                 requirements: Requirements::new(Runtime::Container),
                 regions,

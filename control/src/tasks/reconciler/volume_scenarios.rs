@@ -97,9 +97,9 @@ fn services_that_run_the_same_server_take_turns() {
         .map(|(name, port)| member(&simulation, name, port));
     assert_eq!(replaced(&simulation, &services), ["o/a/one", "o/a/other", "o/b/two"]);
 
-    // One with a new command may not have been a member.
+    // An idle member comes first.
     let mut joining = services[1].clone();
-    joining.target.as_mut().unwrap().has_new_command = true;
+    joining.target.as_mut().unwrap().was_idle = true;
     assert_eq!(replaced(&simulation, &[services[0].clone(), joining]), ["o/a/two"]);
 
     // A member that is down comes first, and alone.

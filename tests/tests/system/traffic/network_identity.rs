@@ -343,3 +343,30 @@ fn members_that_are_replaced_together_meet_on_their_main_port() {
     }
     assert_eq!(evaluate(&platform, "pair/a", "os.environ['ROUND']"), "two");
 }
+
+#[test]
+fn a_member_that_sleeps_for_a_repair_is_down() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let keys = "port = 4000\nvolume = [{ name = 'data' }]\nmin_healthy_time = '1s'\nenv.ROUND = 'one'";
+    deploy(&platform, "trio", &["a", "b", "c"].map(|name| (name, ":4000", keys)), "");
+    let folder = platform.scratch("trio");
+    let original = fs::read_to_string(folder.join("atoll.toml")).unwrap();
+    let apply = |text: &str, code: i32| {
+        fs::write(folder.join("atoll.toml"), text).unwrap();
+        platform.atoll().run_in(&folder, &["deploy"]).expect_code(code)
+    };
+    let (others, last) = original.rsplit_once("run = [\"python3\", \"server.py\", \":4000\"]").unwrap();
+    let repair =
+        format!("{others}run = ['sleep', 'infinity']\ncheck = [{{ kind = 'exec', run = ['true'] }}]{last}");
+    drop(apply(&repair, 0));
+    assert!(platform.atoll().run(&["status", "trio"]).stderr.contains("leaves 1 of 3 running"));
+    assert!(
+        apply(&repair.replace("'one'", "'two'"), 1).stderr.contains("`c` is not healthy, or only sleeps")
+    );
+
+    drop(apply(&original.replace("\":4000\"", "\":4000\", \":4001\""), 0));
+    let mut instances = platform.instances("trio");
+    instances.sort_by_key(|instance| instance["id"].as_str().map(str::to_owned));
+    assert_eq!(instances[instances.len() - 3]["service"], "c", "{instances:?}");
+}

@@ -109,15 +109,15 @@ impl<'a> Turns<'a> {
     }
 }
 
-/// The order in which services get their turns. The member that has failed first may be why the others fail, and one with a
-/// new command may not run the server at present, as during a repair of its files.
-pub(super) fn rank(service: &DesiredService, situation: &Situation<'_>) -> (u64, bool) {
+/// The order in which services get their turns. An idle member is healthy, but its pause costs nothing. The member that has
+/// failed first may be why the others fail.
+pub(super) fn rank(service: &DesiredService, situation: &Situation<'_>) -> (bool, u64) {
     let Some(target) = service.target.as_ref().filter(|_| group_of(service).is_some()) else {
-        return (u64::MAX, true);
+        return (true, u64::MAX);
     };
     let old = service.placed.iter().map(|placed| &placed.placement).filter(|one| !target.is_run_by(one));
     let health = old.map(|one| situation.memory.health_rank(&one.instance)).min();
-    (health.unwrap_or(u64::MAX), !target.has_new_command)
+    (!target.was_idle, health.unwrap_or(u64::MAX))
 }
 
 /// The strategy `immediate` is for members whose old and new revisions can't work together.
