@@ -37,7 +37,8 @@ impl NetworkIdentity {
     }
 
     /// The addresses of a name that stands for this instance. Its service's name has those of all instances, as under
-    /// Docker, and its own first, so that it can listen there and check itself.
+    /// Docker, and its own first, so that it can listen there and check itself. So has its name in a region: a virtual
+    /// address could lead back to the caller, and a member of a cluster that meets itself at its seed stays alone.
     pub(super) async fn addresses(
         &self,
         network: &CapturedNetwork,
@@ -46,7 +47,10 @@ impl NetworkIdentity {
     ) -> Option<Vec<Ipv4Addr>> {
         let (own, mesh_name) = (&network.caller.own, network.caller.mesh_name(name));
         let (service, mut addresses) = (MeshName::from(own.clone()), vec![self.address]);
-        if self.is_job || mesh_name.as_ref() != Some(&service) {
+        let selector = mesh_name.as_ref().and_then(|name| name.selector.as_ref());
+        let is_own_service = mesh_name.as_ref().is_some_and(|name| name.cluster == *own)
+            && selector.is_none_or(|selector| selector.hostname.is_none());
+        if self.is_job || !is_own_service {
             let bare_name = name.strip_suffix(&format!(".{}.internal", own.app)).unwrap_or(name);
             return (bare_name == self.hostname || (mesh_name.is_some() && mesh_name == network.own_name))
                 .then_some(addresses);
@@ -59,9 +63,16 @@ impl NetworkIdentity {
             self.peers_expiry.set(start + (start.elapsed() * PEERS_TTL_FACTOR).min(Duration::from_secs(30)));
         }
         let (peers, mut book) = (self.peers.borrow(), network.addresses.borrow_mut());
-        let others = peers.iter().filter(|peer| Some(*peer) != network.own_name.as_ref());
+        let is_selected = |instance: &MeshName| {
+            selector.is_none_or(|wanted| {
+                instance.selector.as_ref().is_some_and(|its| its.region == wanted.region)
+            })
+        };
+        addresses.retain(|_| network.own_name.as_ref().is_none_or(is_selected));
+        let others =
+            peers.iter().filter(|peer| Some(*peer) != network.own_name.as_ref() && is_selected(peer));
         addresses.extend(others.filter_map(|peer| book.address(Target::Service(peer.clone()))));
-        Some(addresses)
+        Some(addresses).filter(|addresses| !addresses.is_empty())
     }
 
     /// The answer to a reverse query about the mesh, which may be empty. Servers such as MySQL ask about each client,

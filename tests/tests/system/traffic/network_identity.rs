@@ -127,6 +127,10 @@ fn calls_come_from_an_address_that_leads_back() {
     wait_until("a service's name lists its instances to them", SOON, || {
         within("peers", "len({tcp(peer, 4000) for peer in socket.gethostbyname_ex('peers')[2]})") == "2"
     });
+    let of_regions =
+        "socket.gethostbyname_ex(f'{region}.peers.shop.internal')[2] for region in ('cdg', 'was')";
+    let are_all = format!("sorted(sum(({of_regions}), [])) == sorted(socket.gethostbyname_ex('peers')[2])");
+    assert_eq!(within("peers", &are_all), "True", "and so do its names in the regions");
     let _restarted = platform.atoll().run(&["restart", "shop/db"]).expect_code(0);
     assert_eq!(within("db", &format!("{identity}, own")), format!("db True {db}"));
 }
