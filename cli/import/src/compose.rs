@@ -27,6 +27,7 @@ mod secret_table;
 mod secrets;
 mod service;
 mod shared_volumes;
+mod strategy;
 mod variables;
 mod volumes;
 
@@ -66,6 +67,8 @@ struct Draft {
     disables_check: bool,
     /// `None` if the file names no policy.
     restart: Option<restart::RestartSetting>,
+    /// Whether its old container stops before the new one starts; `None` if the file does not say.
+    stops_first: Option<bool>,
     networks: BTreeSet<String>,
     /// The text of the files that it mounts.
     mounted_text: String,
@@ -158,7 +161,7 @@ fn read_project(
     addresses::settle(&mut drafts, notes);
     shared_volumes::settle(&mut drafts, project.deployed, notes);
     for draft in &mut drafts {
-        image_volumes::settle(draft, notes);
+        image_volumes::add_volumes(draft, notes);
         if !draft.service.settings.read_only && ports::of_store(draft).is_none() {
             let what = "files outside its volumes are lost at each start, also after a crash or a reboot";
             notes.lost(draft.service.line, &draft.key, what);
@@ -168,6 +171,7 @@ fn read_project(
     let start_first = order::start_first(&drafts, notes);
     restart::settle(&mut drafts, notes);
     release::convert(&mut drafts, notes);
+    drafts.iter_mut().for_each(strategy::settle);
     let secrets = secrets::finish(&mut drafts, project, &name, notes);
     Ok(App {
         name: Some(LocatedText { text: name.to_string(), line: 1 }),

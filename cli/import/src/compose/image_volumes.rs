@@ -40,16 +40,8 @@ fn configured_folder(draft: &Draft) -> Option<String> {
     }
 }
 
-pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
-    add_volumes(draft, notes);
-    // Sentinel knows a server by its address, which only a service that stops first has for both its name and its calls.
-    if ports::is_redis(draft) && draft.service.volumes.is_empty() {
-        draft.service.strategy = Some("immediate");
-    }
-}
-
 /// Gives a database volumes for its data, where it has none.
-fn add_volumes(draft: &mut Draft, notes: &mut Notes) {
+pub(super) fn add_volumes(draft: &mut Draft, notes: &mut Notes) {
     let declared = draft.dockerfile.as_ref().map(|stage| stage.volumes.clone()).unwrap_or_default();
     let is_store = ports::of_store(draft).is_some();
     if let Some(folder) = draft.base_image().filter(|_| is_store).as_deref().and_then(images::data_folder) {

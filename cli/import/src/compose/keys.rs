@@ -22,7 +22,7 @@ const RUNTIME: &str = "the operator chooses the container runtime and its settin
 pub(super) const DOCKER: &str = "containers can't reach the host's container engine";
 const OWNER: &str = "the file is read-only, and gets no owner or mode of its own";
 const RELEASE: &str =
-    "a deploy replaces instances one by one, and rolls back if they fail; `release` changes that";
+    "a deploy replaces replicas one by one, and rolls back if they fail; `release` changes that";
 
 pub(super) const TOP: Keys = &[("version", ""), ("models", MODELS)];
 
@@ -95,7 +95,15 @@ pub(super) const DEPLOY: Keys = &[
     ("labels", LABELS),
     ("placement", "Atoll chooses the hosts within a region"),
     ("rollback_config", RELEASE),
-    ("update_config", RELEASE),
+];
+
+/// Of a service's `deploy.update_config`.
+pub(super) const UPDATE_CONFIG: &[(&str, &str)] = &[
+    ("delay", RELEASE),
+    ("failure_action", RELEASE),
+    ("max_failure_ratio", RELEASE),
+    ("monitor", RELEASE),
+    ("parallelism", RELEASE),
 ];
 
 pub(super) const BUILD_ESSENTIAL: Keys = &[

@@ -56,6 +56,7 @@ pub(super) fn read(
     }
     resources::read(&mut fields, &mut deploy, &mut draft.service, notes);
     draft.restart = super::restart::read(&mut fields, &mut deploy, notes);
+    draft.stops_first = super::strategy::read(&mut deploy, notes);
     deploy.finish_except("x-", keys::DEPLOY, notes);
     env_files(&mut fields, &mut draft, project, notes)?;
     environment(fields.table("environment", notes), &mut draft, project, notes)?;
