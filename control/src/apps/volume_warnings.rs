@@ -127,6 +127,12 @@ pub(crate) fn why_unused(order: &VolumeOrder, set: &VolumeSet) -> Option<String>
         )
     });
     Some(elsewhere.or_else(|| of_attachment(order, set)).unwrap_or_else(|| {
+        if order.spec.is_none() {
+            return format!(
+                "the next deploy of `{}` uses them if it has at least {needed} instances in {}",
+                set.cluster.service, set.region
+            );
+        }
         format!(
             "`{}` gets them only with {needed} instances in {}; `atoll volumes use {}` switches to them",
             set.cluster.service, set.region, set.id
