@@ -171,7 +171,7 @@ fn read_project(
     let start_first = order::start_first(&drafts, notes);
     restart::settle(&mut drafts, notes);
     release::convert(&mut drafts, notes);
-    drafts.iter_mut().for_each(strategy::settle);
+    strategy::settle(&mut drafts, notes);
     let secrets = secrets::finish(&mut drafts, project, &name, notes);
     Ok(App {
         name: Some(LocatedText { text: name.to_string(), line: 1 }),

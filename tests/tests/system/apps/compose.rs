@@ -260,3 +260,26 @@ fn databases_get_their_passwords_and_their_migration() {
     let output = platform.atoll().run_in(&folder, &["deploy", "-f", "compose.yaml", "--no-wait"]);
     assert!(output.stderr.contains("`db` reads that only when its volume is empty"), "{output:?}");
 }
+
+#[test]
+fn a_dependency_that_stops_first_is_replaced_before_its_clients() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(engine) = Engine::start() else { return };
+    let platform = Platform::start(engine.options(&["cdg"]));
+    let folder = platform.scratch("stack");
+    let main = "#!/bin/sh\ntrap exit TERM\nbusybox httpd -p 9000\nbusybox sleep 600 & wait\n";
+    write_image(&folder, &[("start", main)]);
+    let starts_first = |backend: u32, client: u32| {
+        let text = format!(
+            "services:
+  backend: {{ build: ., expose: [9000], environment: [N={backend}], deploy: {{ update_config: {{ order: stop-first }} }} }}
+  client: {{ build: ., environment: [N={client}], depends_on: [backend] }}"
+        );
+        fs::write(folder.join("compose.yaml"), text).unwrap();
+        let mut command = platform.atoll().command();
+        engine.lend(&mut command);
+        let output = command.current_dir(&folder).args(["deploy", "-f", "compose.yaml"]).output().unwrap();
+        CliOutput::from(output).expect_code(0).stderr.contains("stack/backend  starts first")
+    };
+    assert_eq!([starts_first(1, 1), starts_first(2, 2), starts_first(2, 3)], [true, true, false]);
+}

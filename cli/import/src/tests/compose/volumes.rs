@@ -203,19 +203,20 @@ volumes: { a: { name: same }, b: { name: same } }";
 }
 
 #[test]
-fn only_replicas_and_http_servers_overlap_with_their_successors() {
+fn brokers_and_seeds_stop_before_their_successors_start() {
     let text = "services:
   seed: { image: nats, ports: ['8222:8222'] }
   member: { image: acme/bus, command: --routes=nats://bus:6222 }
   bus: { image: acme/bus, ports: ['8080:8080'] }
   web: { image: acme/web, ports: ['80:80'] }
+  backend: { image: acme/backend, expose: [9000] }
   workers: { image: acme/worker, deploy: { replicas: 2 } }
-  eager: { image: acme/worker, deploy: { update_config: { order: start-first } } }
+  eager: { image: memcached, deploy: { update_config: { order: start-first } } }
   alone: { image: acme/web, ports: ['81:80'], deploy: { update_config: { order: stop-first } } }
   db: { image: postgres }";
     let (manifest, _) = deployed(text, &[]);
     let stops_first =
         |name: &str| service(&manifest, name).release.strategy == atoll_model::release::Strategy::Immediate;
-    assert_eq!(["seed", "member", "bus", "alone"].map(stops_first), [true; 4]);
-    assert_eq!(["web", "workers", "eager", "db"].map(stops_first), [false; 4]);
+    assert_eq!(["seed", "bus", "alone"].map(stops_first), [true; 3]);
+    assert_eq!(["web", "backend", "member", "workers", "eager", "db"].map(stops_first), [false; 6]);
 }
