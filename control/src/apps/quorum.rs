@@ -5,7 +5,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::{Placement, PlacementState, Service};
 use crate::state::world::{InstanceState, World};
 use atoll_model::app::CompiledApp;
-use atoll_model::{AppName, ClusterName, NodeName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, NodeName, OrgName, Protocol, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -29,8 +29,12 @@ impl ServerKind {
     }
 }
 
-/// Whether a service's command only keeps its instance running, as during a repair of its files.
+/// Whether a server's command only keeps its instance running, as during a repair of its files. A service without a port
+/// that does so is more likely a toolbox.
 pub(crate) fn is_idle(spec: &ServiceSpec) -> bool {
+    if spec.protocol == Protocol::None {
+        return false;
+    }
     let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
     let words = parts.into_iter().flatten().flatten().flat_map(|argument| argument.split_whitespace());
     let words = words.map(|word| word.rsplit('/').next().unwrap_or(word));
@@ -142,10 +146,9 @@ impl Members {
         !self.lost_hosts.is_empty()
     }
 
-    /// Counts the instances of an idle service as down. Beside a single server, such a service is more likely a toolbox.
+    /// Counts the instances of an idle service as down.
     fn set_idle(&mut self, name: &ServiceName) {
-        let is_member = self.total() > 2;
-        if let Some(members) = self.services.get_mut(name).filter(|_| is_member) {
+        if let Some(members) = self.services.get_mut(name) {
             members.unhealthy += std::mem::take(&mut members.healthy);
         }
     }
@@ -292,7 +295,8 @@ mod tests {
     /// Whether a deploy of `a` is refused. Each service has its numbers of healthy, unhealthy and lost members.
     fn is_refused(services: &[(&str, [usize; 3])]) -> bool {
         let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']\n\
-                    service.idle.run = ['sh', '-c', 'tail -f /dev/null']";
+                    service.idle.run = ['sh', '-c', 'tail -f /dev/null']\n\
+                    service.toolbox = { run = ['sleep', 'infinity'], port = false }";
         let app = atoll_manifest::parse(text, "atoll.toml", "/app".as_ref()).unwrap().compile();
         let service = |&(name, [healthy, unhealthy, lost]): &(&str, [usize; 3])| {
             (name.parse().unwrap(), ServiceMembers { healthy, unhealthy, lost, ..ServiceMembers::default() })
@@ -314,7 +318,7 @@ mod tests {
         assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [1, 0, 0])]));
         assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [0, 1, 0])]));
         assert!(!is_refused(&[("b", [2, 0, 0]), ("idle", [1, 0, 0])]));
-        assert!(!is_refused(&[("a", [1, 0, 0]), ("idle", [1, 0, 0])]), "a toolbox");
+        assert!(!is_refused(&[("a", [2, 0, 0]), ("toolbox", [1, 0, 0])]));
     }
 
     #[test]

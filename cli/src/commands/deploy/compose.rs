@@ -1,4 +1,4 @@
-//! Deploys a Compose file as it is: imports it in memory, sets its secrets, and starts dependencies first.
+//! Deploys a Compose file as it is: imports it in memory, sets its secrets, and starts new dependencies first.
 
 use super::{in_file, invalid, of_service, read_manifest};
 use crate::api::Api;
@@ -9,14 +9,12 @@ use crate::commands::{api, rollout};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::{out, watch};
 use atoll_api_types::decode;
-use atoll_api_types::deploys::Plan;
 use atoll_api_types::secrets::{SecretView, SecretsResponse};
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMountView, VolumesView};
 use atoll_import::{DeployedApp, DeployedVolume, Import, SecretValues};
 use atoll_manifest::Manifest;
 use atoll_model::app::CompiledApp;
-use atoll_model::release::Strategy;
 use atoll_model::secret::GeneratedSecret;
 use atoll_model::{RegionName, SecretName, ServiceName, ServiceSpec, Volume};
 use http::Method;
@@ -41,10 +39,8 @@ pub(super) struct Preparation {
     secrets: SecretValues,
     /// The secrets that the app has already, with their versions.
     stored: BTreeMap<String, u64>,
-    /// Services that others depend on, and that are new, get a new volume, or are in `pausing`.
+    /// Services that others depend on, and that are new or get a new volume.
     start_first: Vec<ServiceName>,
-    /// The deployed services of `start_first` that refuse calls while they are replaced. They go first only if they change.
-    pausing: BTreeSet<ServiceName>,
     /// The services with a release command. Each deploy runs them, as each `docker compose up` does: their secrets or
     /// their database may be new, also from an earlier command.
     commands: Vec<String>,
@@ -111,28 +107,17 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
         .start_first
         .iter()
         .filter_map(|name| manifest.services.get_key_value(&name.parse::<ServiceName>().ok()?));
-    let (mut start_first, mut pausing) = (Vec::new(), BTreeSet::new());
-    for (name, spec) in dependencies {
-        let is_missing = existing.lacks(name.as_str(), spec);
-        let pauses = !is_missing && spec.volumes.is_empty() && spec.release.strategy == Strategy::Immediate;
-        start_first.extend((is_missing || pauses).then(|| name.clone()));
-        pausing.extend(pauses.then(|| name.clone()));
-    }
+    let start_first: Vec<ServiceName> = dependencies
+        .filter(|(name, spec)| existing.lacks(name.as_str(), spec))
+        .map(|(name, _)| name.clone())
+        .collect();
     let with_command = manifest.services.iter().filter(|(_, spec)| !spec.release_command.is_empty());
     let commands = with_command.map(|(name, _)| name.to_string()).collect();
     let awaited_commands = import.awaited_commands;
     let (secrets, stored) = (import.secrets, existing.secret_versions);
     Ok((
         manifest,
-        Preparation {
-            secrets,
-            stored,
-            start_first,
-            pausing,
-            commands,
-            awaited_commands,
-            ..Preparation::default()
-        },
+        Preparation { secrets, stored, start_first, commands, awaited_commands, ..Preparation::default() },
     ))
 }
 
@@ -293,13 +278,9 @@ impl Preparation {
             return Ok(());
         }
         // Nothing changes if control would refuse the app.
-        let plan = watch::send(api, &self.for_plan(app.clone()), check_query)
+        watch::send(api, &self.for_plan(app.clone()), check_query)
             .await
             .map_err(|failure| busy_fix(in_file(manifest, failure), manifest.app.as_str()))?;
-        let mut changes = decode::<Plan>(&plan)?.changes;
-        changes
-            .retain(|change| change.object == "service" && matches!(&*change.action, "replace" | "restart"));
-        let mut replaced = BTreeSet::from_iter(changes.into_iter().map(|change| change.name));
         let (name, values) = (app.app.as_str(), &self.secrets.values);
         if !values.is_empty() {
             // The last deploy restarts their users, after its release commands and with their new revisions.
@@ -320,16 +301,11 @@ impl Preparation {
             changed.retain(is_changed);
             self.has_changed_secrets = !changed.is_empty();
             self.note_initial_passwords(app, &changed);
-            let is_new = |used: &SecretName| changed.iter().any(|secret| secret.name == used.as_str());
-            let users = app.services.iter().filter(|(_, spec)| spec.variable_secrets().any(is_new));
-            replaced.extend(users.map(|(name, _)| name.to_string()));
             out::note(&format!(
                 "{name}  secrets set: {}",
                 Vec::from_iter(values.keys().map(String::as_str)).join(", ")
             ));
         }
-        self.start_first
-            .retain(|service| !self.pausing.contains(service) || replaced.contains(service.as_str()));
         for service in &self.start_first {
             out::note(&format!("{name}/{service}  starts first, because others need it"));
             // The whole app has passed the check. On its own, this part would seem to leave the others' data behind.
