@@ -18,8 +18,8 @@ use crate::state::store::{Store, StoredObject};
 use atoll_model::release::ReleaseSpec;
 use atoll_model::release::Strategy;
 use atoll_model::{
-    ClusterName, InstanceId, NodeName, ObjectId, OrgName, RegionName, RevisionId, Scale, ServiceName,
-    ServiceSpec,
+    ClusterName, InstanceId, NodeName, ObjectId, OrgName, Protocol, RegionName, RevisionId, Scale,
+    ServiceName, ServiceSpec,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -257,6 +257,8 @@ impl DesiredState {
                 restart: service.restart.clone(),
                 min_healthy_ms: revision.spec.min_healthy_ms,
                 grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
+                // COMPAT(3a0bc0ae): with `manifest = 1`, a deploy works on all services at once.
+                is_server: revision.spec.network_identity && revision.spec.protocol != Protocol::None,
                 has_volumes: !revision.spec.volumes.is_empty(),
                 may_cluster: revision.spec.network_identity,
                 server_kind: ServerKind::of(&revision.spec),

@@ -6,6 +6,7 @@
 //! host was lost.
 
 mod data;
+mod gaps;
 mod repair;
 mod turns;
 
@@ -16,6 +17,7 @@ use crate::scheduler::{Load, Requirements, Reservation, Runtime, Scheduler, Sibl
 use crate::state::store::objects::{Job, LostVolumes, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
+use gaps::Gaps;
 use repair::Repair;
 use std::collections::{BTreeMap, BTreeSet};
 use turns::{Turn, Turns};
@@ -52,6 +54,8 @@ pub(crate) struct Target {
     pub grace_ms: u64,
     /// Whether old instances stop before new ones start.
     pub stops_first: bool,
+    /// Whether it has a port and a network identity.
+    pub is_server: bool,
     /// Whether instances have volumes, so that they run where their data is.
     pub has_volumes: bool,
     /// Whether the instances of all regions can form a cluster, so that only one with volumes may pause at a time.
@@ -156,8 +160,10 @@ pub(crate) fn plan<'a>(
     let mut services = Vec::from_iter(wanted);
     services.sort_by_cached_key(|service| turns::rank(service, situation));
     let (mut turns, mut all) = (Turns::new(&services, situation), Vec::new());
+    let gaps = Gaps::new(&services, situation);
     for service in services {
-        let actions = plan_service(service, turns.of(service), situation, &mut load);
+        let mut actions = plan_service(service, turns.of(service), situation, &mut load);
+        gaps.postpone(service, situation, &mut actions);
         if actions.iter().any(|action| matches!(action, Action::Place { .. })) {
             turns.take(service, situation.now_ms);
         }

@@ -132,6 +132,7 @@ impl Simulation {
                 may_cluster: self.may_cluster,
                 server_kind: None,
                 was_idle: false,
+                is_server: false,
                 volume_host: None,
                 requirements: Requirements::new(Runtime::Container),
                 regions,

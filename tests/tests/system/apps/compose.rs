@@ -267,19 +267,26 @@ fn a_dependency_that_stops_first_is_replaced_before_its_clients() {
     let Some(engine) = Engine::start() else { return };
     let platform = Platform::start(engine.options(&["cdg"]));
     let folder = platform.scratch("stack");
-    let main = "#!/bin/sh\ntrap exit TERM\nbusybox httpd -p 9000\nbusybox sleep 600 & wait\n";
-    write_image(&folder, &[("start", main)]);
-    let starts_first = |backend: u32, client: u32| {
-        let text = format!(
-            "services:
-  backend: {{ build: ., expose: [9000], environment: [N={backend}], deploy: {{ update_config: {{ order: stop-first }} }} }}
-  client: {{ build: ., environment: [N={client}], depends_on: [backend] }}"
-        );
-        fs::write(folder.join("compose.yaml"), text).unwrap();
+    let backend =
+        "#!/bin/sh\ntrap exit TERM\nbusybox sleep 6\nbusybox httpd -p 9000\nbusybox sleep 600 & wait\n";
+    let client = "#!/bin/sh\ntrap exit TERM\nbusybox sleep 2\nbusybox wget -q -O - http://backend:9000/client || exit 1\n\
+                  busybox sleep 600 & wait\n";
+    write_image(&folder, &[("start", backend), ("client", client)]);
+    let run = |words: &[&str]| {
         let mut command = platform.atoll().command();
         engine.lend(&mut command);
-        let output = command.current_dir(&folder).args(["deploy", "-f", "compose.yaml"]).output().unwrap();
-        CliOutput::from(output).expect_code(0).stderr.contains("stack/backend  starts first")
+        drop(CliOutput::from(command.current_dir(&folder).args(words).output().unwrap()).expect_code(0));
     };
-    assert_eq!([starts_first(1, 1), starts_first(2, 2), starts_first(2, 3)], [true, true, false]);
+    for round in [1, 2] {
+        let text = format!(
+            "services:
+  backend: {{ build: ., expose: [9000], environment: [N={round}], deploy: {{ update_config: {{ order: stop-first }} }} }}
+  client: {{ build: ., command: /client, environment: [N={round}], depends_on: [backend] }}"
+        );
+        fs::write(folder.join("compose.yaml"), text).unwrap();
+        run(&["deploy", "-f", "compose.yaml"]);
+    }
+    run(&["restart", "stack"]);
+    let instances = platform.instances("stack");
+    assert!(instances.iter().all(|instance| instance["restarts"] == 0), "{instances:?}");
 }
