@@ -75,18 +75,22 @@ fn a_cluster_across_regions_keeps_its_quorum() {
 fn an_app_waits_for_its_server_that_stops_first() {
     let mut simulation = database(1);
     simulation.target = Some((2, regions(&[("fra", 1)])));
-    let service = |name: &str| DesiredService { cluster: name.parse().unwrap(), ..simulation.wanted() };
+    let service = |name: &str| {
+        let mut service = DesiredService { cluster: name.parse().unwrap(), ..simulation.wanted() };
+        service.target.as_mut().unwrap().has_volumes = name.ends_with("db");
+        service
+    };
     let mut broker = service("o/a/broker");
     let target = broker.target.as_mut().unwrap();
-    (target.stops_first, target.is_server, target.has_volumes) = (true, true, false);
-    let mut services = [broker, service("o/a/client"), service("o/b/client")];
+    (target.stops_first, target.is_server) = (true, true);
+    let mut services = [broker, service("o/a/client"), service("o/a/db"), service("o/b/client")];
     let placed = |services: &[DesiredService]| {
         let actions = plan(services, &load_of(services), &simulation.situation(&BTreeSet::new()));
         Vec::from_iter(actions.into_iter().filter_map(|action| {
             if let Action::Place { cluster, .. } = action { Some(cluster.to_string()) } else { None }
         }))
     };
-    assert_eq!(placed(&services), ["o/b/client"]);
+    assert_eq!(placed(&services), ["o/a/db", "o/b/client"]);
 
     services[0].placed[0].placement.host = "lost".parse().unwrap();
     assert!(placed(&services).contains(&"o/a/client".to_owned()));

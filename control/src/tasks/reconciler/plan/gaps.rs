@@ -1,6 +1,7 @@
 //! A server that stops before its successor starts refuses calls in between. New instances of the app's other services wait
 //! for the end of that gap: many programs exit at their start if they are refused, which would fail the deploy.
 
+use super::turns::has_program;
 use super::{Action, DesiredService, Situation, stops_first};
 use crate::state::store::objects::{Placement, PlacementState};
 use atoll_model::{AppName, OrgName};
@@ -16,7 +17,8 @@ impl<'a> Gaps<'a> {
         Self(with_gap.map(|service| (&service.cluster.org, &service.cluster.app)).collect())
     }
 
-    /// Removes the actions that begin to replace a healthy service. A repair, and a replacement that has begun, go on.
+    /// Removes the actions that begin to replace a healthy service. A repair, and a replacement that has begun, go on. So
+    /// does a service with volumes: the server's new version may need its change, as that of a database's password.
     pub(super) fn postpone(
         &self,
         service: &DesiredService,
@@ -27,6 +29,9 @@ impl<'a> Gaps<'a> {
         let Some(target) = service.target.as_ref().filter(|_| is_in_app && !leaves_gaps(service)) else {
             return;
         };
+        if target.has_volumes {
+            return;
+        }
         let is_untouched =
             |one: &Placement| !target.is_run_by(one) && situation.memory.is_healthy(&one.instance);
         let placements = service.placed.iter().map(|placed| &placed.placement);
@@ -39,16 +44,26 @@ impl<'a> Gaps<'a> {
     }
 }
 
+/// A service that shares volumes stops first only for their sake, and is more often a client than a server.
 fn leaves_gaps(service: &DesiredService) -> bool {
-    stops_first(service) && service.target.as_ref().is_some_and(|target| target.is_server)
+    stops_first(service)
+        && service.target.as_ref().is_some_and(|target| target.is_server && target.volume_host.is_none())
 }
 
-/// A gap that can't end, for lack of a host or of health, holds nobody up.
+/// A gap that can't end for lack of a host holds nobody up. Nor does a new program that has exited, or has run for a third of
+/// its deadline without health: it may need the new version of a service that waits for it.
 fn has_gap(service: &DesiredService, situation: &Situation<'_>) -> bool {
     let Some(target) = service.target.as_ref().filter(|_| leaves_gaps(service)) else { return false };
-    let deadline_ms = situation.timing.healthy_deadline_ms.saturating_add(target.grace_ms);
+    let (now_ms, deadline_ms) = (situation.now_ms, situation.timing.healthy_deadline_ms);
+    let is_starting = |new: &Placement| {
+        let has_exited =
+            situation.world.instances.get(&new.instance).is_some_and(|seen| seen.facts.last_exit.is_some());
+        let is_late = now_ms.saturating_sub(new.placed_ms) > deadline_ms
+            || (has_program(new, situation) && situation.memory.waited_for(new, now_ms) > deadline_ms / 3);
+        !situation.is_settled(new) && !has_exited && !is_late
+    };
     let is_pending = |one: &Placement| match one.state == PlacementState::Run && target.is_run_by(one) {
-        true => !situation.is_settled(one) && situation.now_ms.saturating_sub(one.placed_ms) <= deadline_ms,
+        true => is_starting(one),
         false => situation.can_start(service, &one.region) && !situation.lacks_engine(service, &one.region),
     };
     let mut placements = service.placed.iter().map(|placed| &placed.placement);

@@ -60,7 +60,7 @@ impl Turn {
     }
 }
 
-fn has_program(placement: &Placement, situation: &Situation<'_>) -> bool {
+pub(super) fn has_program(placement: &Placement, situation: &Situation<'_>) -> bool {
     situation.world.instances.get(&placement.instance).is_some_and(|seen| seen.facts.pid != 0)
 }
 
