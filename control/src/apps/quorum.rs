@@ -2,7 +2,7 @@
 
 use super::records::target_of;
 use crate::state::store::Change;
-use crate::state::store::objects::{Placement, PlacementState, Service};
+use crate::state::store::objects::{Placement, PlacementState, Revision, Service};
 use crate::state::world::{InstanceState, World};
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, NodeName, OrgName, Protocol, ServiceName, ServiceSpec};
@@ -29,17 +29,26 @@ impl ServerKind {
     }
 }
 
-/// Whether a server's command only keeps its instance running, as during a repair of its files. A service without a port
-/// that does so is more likely a toolbox.
+/// Whether a command only keeps its instance running, as during a repair of its files.
 pub(crate) fn is_idle(spec: &ServiceSpec) -> bool {
-    if spec.protocol == Protocol::None {
-        return false;
-    }
     let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
     let words = parts.into_iter().flatten().flatten().flat_map(|argument| argument.split_whitespace());
     let words = words.map(|word| word.rsplit('/').next().unwrap_or(word));
     let is_wrapper = |word: &&str| matches!(*word, "sh" | "bash" | "busybox" | "-c" | "exec");
     matches!(Vec::from_iter(words.skip_while(is_wrapper))[..], ["sleep", _] | ["tail", "-f" | "-F", "null"])
+}
+
+/// The spec that says of which cluster a service is a member: for an idle one, its last other command. One that never had
+/// another command nor a port is a toolbox.
+fn member_spec(store: &Change<'_>, target: &Revision) -> Option<ServiceSpec> {
+    if !is_idle(&target.spec) {
+        return Some(target.spec.clone());
+    }
+    let revisions = store.list::<Revision>(&format!("{}/", target.cluster)).into_iter();
+    let former = revisions.filter(|one| !is_idle(&one.spec)).max_by_key(|one| one.number);
+    former
+        .map(|one| one.spec)
+        .or_else(|| (target.spec.protocol != Protocol::None).then(|| target.spec.clone()))
 }
 
 /// Groups services into clusters. A program that is [idle](is_idle) stays in the cluster with its port.
@@ -51,7 +60,9 @@ fn clusters<'a>(
     for (name, spec) in active.into_iter().chain(idle) {
         let Some(own) = ServerKind::of(spec) else { continue };
         let has_its_port = |kind: &&ServerKind| {
-            spec.image.is_none() && matches!(kind, ServerKind::Program { port, .. } if *port == spec.port)
+            spec.image.is_none()
+                && spec.protocol != Protocol::None
+                && matches!(kind, ServerKind::Program { port, .. } if *port == spec.port)
         };
         let former = is_idle(spec).then(|| clusters.keys().find(has_its_port).cloned()).flatten();
         clusters.entry(former.unwrap_or(own)).or_default().push((name, spec));
@@ -127,6 +138,9 @@ impl Members {
         let [healthy, unhealthy, lost] = [Some(true), Some(false), None]
             .map(|wanted| states.values().filter(|state| **state == wanted).count());
         self.services.insert(name.clone(), ServiceMembers { spec: spec.clone(), healthy, unhealthy, lost });
+        if is_idle(spec) {
+            self.set_idle(name);
+        }
     }
 
     fn count(&self, of: fn(&ServiceMembers) -> usize) -> usize {
@@ -211,14 +225,15 @@ pub(crate) fn at_risk(store: &Change<'_>, world: &World, org: &OrgName, app: &Ap
 /// The clusters of an app.
 pub(crate) fn deployed(store: &Change<'_>, world: &World, org: &OrgName, app: &AppName) -> Vec<Members> {
     let services = store.list::<Service>(&format!("{org}/{app}/"));
-    let specs = services.iter().filter_map(|one| Some((&one.cluster.service, target_of(store, one)?.spec)));
+    let targets = services.iter().filter_map(|one| Some((&one.cluster.service, target_of(store, one)?)));
+    let targets = BTreeMap::from_iter(targets);
+    let specs = targets.iter().filter_map(|(name, target)| Some((*name, member_spec(store, target)?)));
     let specs = Vec::from_iter(specs);
     let observe = |services: Vec<(&ServiceName, &ServiceSpec)>| {
         let mut members = Members::default();
-        for (name, spec) in &services {
-            members.add(name, spec, store.list(&format!("{org}/{app}/{name}/")), world);
+        for (name, _) in services {
+            members.add(name, &targets[name].spec, store.list(&format!("{org}/{app}/{name}/")), world);
         }
-        services.iter().filter(|(_, spec)| is_idle(spec)).for_each(|(name, _)| members.set_idle(name));
         members
     };
     clusters(&Vec::from_iter(specs.iter().map(|(name, spec)| (*name, spec))))
@@ -296,7 +311,7 @@ mod tests {
     fn is_refused(services: &[(&str, [usize; 3])]) -> bool {
         let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']\n\
                     service.idle.run = ['sh', '-c', 'tail -f /dev/null']\n\
-                    service.toolbox = { run = ['sleep', 'infinity'], port = false }";
+                    service.portless = { run = ['sleep', 'infinity'], port = false }";
         let app = atoll_manifest::parse(text, "atoll.toml", "/app".as_ref()).unwrap().compile();
         let service = |&(name, [healthy, unhealthy, lost]): &(&str, [usize; 3])| {
             (name.parse().unwrap(), ServiceMembers { healthy, unhealthy, lost, ..ServiceMembers::default() })
@@ -317,8 +332,8 @@ mod tests {
     fn a_member_that_the_deploy_makes_idle_is_down() {
         assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [1, 0, 0])]));
         assert!(is_refused(&[("a", [2, 0, 0]), ("idle", [0, 1, 0])]));
+        assert!(is_refused(&[("a", [2, 0, 0]), ("portless", [1, 0, 0])]));
         assert!(!is_refused(&[("b", [2, 0, 0]), ("idle", [1, 0, 0])]));
-        assert!(!is_refused(&[("a", [2, 0, 0]), ("toolbox", [1, 0, 0])]));
     }
 
     #[test]

@@ -362,7 +362,7 @@ fn a_member_that_sleeps_for_a_repair_is_down() {
     };
     let (others, last) = original.rsplit_once("run = [\"python3\", \"server.py\", \":4000\"]").unwrap();
     let repair =
-        format!("{others}run = ['sleep', 'infinity']\ncheck = [{{ kind = 'exec', run = ['true'] }}]{last}");
+        format!("{others}run = ['sleep', 'infinity']{}", last.replace("port = 4000", "port = false"));
     drop(apply(&repair, 0));
     assert!(platform.atoll().run(&["status", "trio"]).stderr.contains("leaves 1 of 3 running"));
     assert!(
