@@ -1,7 +1,7 @@
 //! The handover of volumes from one instance to the next, in virtual time.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::plan::{Action, DesiredService, load_of, plan};
+use super::plan::{Action, DesiredService, Situation, load_of, plan};
 use super::simulation::{Behaviour, Simulation, regions};
 use super::verdict::{Verdict, judge};
 use crate::apps::quorum::ServerKind;
@@ -91,6 +91,25 @@ fn an_app_waits_for_its_server_that_stops_first() {
         }))
     };
     assert_eq!(placed(&services), ["o/a/db", "o/b/client"]);
+
+    let mut follower = services.clone();
+    follower[0].target.as_mut().unwrap().volume_host = Some("fra1-a".parse().unwrap());
+    assert!(placed(&follower).contains(&"o/a/client".to_owned()));
+
+    let mut starting = services.clone();
+    let revision = starting[0].target.as_ref().unwrap().revision.clone();
+    let successor = &mut starting[0].placed[0].placement;
+    (successor.revision, successor.instance) = (revision, "i-01k5xj4q0nv00k4gh0gpyeqyv6".parse().unwrap());
+    successor.placed_ms = simulation.now_ms;
+    assert!(!placed(&starting).contains(&"o/a/client".to_owned()));
+    starting[0].placed[0].placement.placed_ms = 0;
+    let (now_ms, none) = (simulation.now_ms + 3_600_000, BTreeSet::new());
+    let actions = plan(&starting, &load_of(&starting), &Situation { now_ms, ..simulation.situation(&none) });
+    assert!(
+        actions
+            .iter()
+            .any(|action| matches!(action, Action::Place { cluster, .. } if *cluster == starting[1].cluster))
+    );
 
     services[0].placed[0].placement.host = "lost".parse().unwrap();
     assert!(placed(&services).contains(&"o/a/client".to_owned()));
