@@ -120,6 +120,9 @@ async fn open(
     match network.destination(syn.destination) {
         OriginalDestination::Resolver => Ok(Upstream::Resolver),
         OriginalDestination::Target(Target::Service(name)) => {
+            if let Some(identity) = &network.identity {
+                identity.wait_for_service(network, &name, port).await;
+            }
             match caller.mesh.lookup_port(name.clone(), port, Protocol::Tcp).await {
                 Some(ServicePort { target, protocol: Protocol::Tcp, .. }) => {
                     let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;

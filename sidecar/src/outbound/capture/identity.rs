@@ -1,4 +1,4 @@
-//! The names of an instance with a network identity, as its own resolver gives them.
+//! An instance with a network identity: its names, as its own resolver gives them, and its first calls within its app.
 
 use super::CapturedNetwork;
 use super::addresses::Target;
@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 /// How long the list of its service's instances is used, as a multiple of the time that it took: while a region does
 /// not answer, few queries wait for that.
 const PEERS_TTL_FACTOR: u32 = 15;
+/// For this long after a program's start, its connections wait for the services of its app.
+const STARTUP_WINDOW: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct NetworkIdentity {
@@ -22,6 +24,9 @@ pub(super) struct NetworkIdentity {
     is_job: bool,
     peers: RefCell<Vec<MeshName>>,
     peers_expiry: Cell<Instant>,
+    /// The services whose instances may be members of the same cluster as this one.
+    cluster_peers: Vec<String>,
+    startup_end: Instant,
 }
 
 impl NetworkIdentity {
@@ -33,7 +38,22 @@ impl NetworkIdentity {
             is_job: network.is_job,
             peers: RefCell::default(),
             peers_expiry: Cell::new(Instant::now()),
+            cluster_peers: network.cluster_peers.clone(),
+            startup_end: Instant::now() + STARTUP_WINDOW,
         })
+    }
+
+    /// Delays a connection of a program that has just started until the service accepts it. A deploy starts an app's
+    /// services together, and many programs exit if their first connection is refused. The members of a cluster don't
+    /// wait for each other: a refusal tells one that it is the first.
+    pub(super) async fn wait_for_service(&self, network: &CapturedNetwork, name: &MeshName, port: u16) {
+        let (own, called) = (&network.caller.own, &name.cluster);
+        let is_member =
+            called == own || self.cluster_peers.iter().any(|peer| peer == called.service.as_str());
+        if called.app == own.app && !is_member && Instant::now() < self.startup_end {
+            let opens = Box::pin(network.caller.mesh.until_port_opens(name, port));
+            let _late = tokio::time::timeout_at(self.startup_end.into(), opens).await;
+        }
     }
 
     /// The addresses of a name that stands for this instance. Its service's name has those of all instances, as under

@@ -6,6 +6,7 @@ use crate::outbound::names::{CallTarget, MeshName};
 use atoll_model::Protocol;
 use atoll_proxy::http::headers;
 use atoll_proxy::{AttemptCounter, Body, Downstream, UpstreamRequest};
+use atoll_routing::endpoint::EndpointState;
 use http::{Request, StatusCode};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 const PORT_TTL: Duration = Duration::from_secs(3);
 /// Beyond this, the cache starts afresh.
 const CACHED_PORTS_MAX: usize = 256;
+const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A name, a port's number, and the query's protocol.
 type PortQuery = (MeshName, u16, &'static str);
@@ -46,6 +48,21 @@ impl Mesh {
             }
         }
         Some(found)
+    }
+
+    /// Waits while a service has no healthy instance, and none that starts has opened this TCP port.
+    pub(crate) async fn until_port_opens(&self, name: &MeshName, port: u16) {
+        while self.lookup(name).await.is_ok_and(|status| status.is_some_and(|status| !status.is_healthy)) {
+            // A draining instance may still accept the connection, and would soon end it.
+            let endpoints = self.called(&name.cluster).endpoints;
+            if endpoints.all.iter().all(|endpoint| endpoint.state != EndpointState::Draining)
+                && let Some(found) = self.lookup_port(name.clone(), port, Protocol::Tcp).await
+                && self.probe(&found.target, "tcp").await.is_some()
+            {
+                return;
+            }
+            tokio::time::sleep(PORT_CHECK_INTERVAL).await;
+        }
     }
 
     /// The target of a request on the forward proxy. Without a network identity, any port but a named one is the main one.

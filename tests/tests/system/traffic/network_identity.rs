@@ -349,6 +349,39 @@ fn members_that_are_replaced_together_meet_on_their_main_port() {
 }
 
 #[test]
+fn a_starting_program_waits_for_the_services_of_its_app() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let service = |name: &str, script: &str, keys: &str| {
+        format!(
+            "[service.{name}]\nrun = ['sh', '-c', {script:?}]\nfiles = ['server.py']\nport = 4000\ndrain = '1s'\n\
+             release.strategy = 'immediate'\nmin_healthy_time = '1s'\n{keys}\n"
+        )
+    };
+    let server = "sleep 3; exec python3 server.py :4000";
+    let client = "python3 -c \"import socket; [socket.create_connection((name, 4000)) for name in ('api', 'broker')]\" \
+                  && exec python3 server.py :4000";
+    let services = [
+        service("api", server, ""),
+        service("broker", server, "protocol = 'tcp'"),
+        service("client", client, ""),
+    ];
+    let folder = platform.manifest(
+        "stack",
+        &format!("manifest = 2\napp = 'stack'\nregions.cdg.min = 1\n{}", services.concat()),
+    );
+    fs::write(folder.join("server.py"), SERVER).unwrap();
+    let assert_no_exit = || {
+        let instances = platform.instances("stack");
+        assert!(instances.iter().all(|instance| instance["restarts"] == 0), "{instances:?}");
+    };
+    platform.deploy(&folder);
+    assert_no_exit();
+    drop(platform.atoll().run(&["restart", "stack"]).expect_code(0));
+    assert_no_exit();
+}
+
+#[test]
 fn a_member_that_sleeps_for_a_repair_is_down() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
