@@ -38,6 +38,16 @@ use step::{StepError, announce};
 const TASK_VARIABLE: &str = "ATOLL_BUILD";
 /// The value of that variable for the isolated builder, which reads its task from standard input.
 const TASK_ON_STDIN: &str = "-";
+/// The variables by which a build's tools find a file of CAs.
+pub(crate) const CA_VARIABLES: [&str; 7] = [
+    "SSL_CERT_FILE",
+    "PIP_CERT",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+    "NODE_EXTRA_CA_CERTS",
+    "GIT_SSL_CAINFO",
+    "CARGO_HTTP_CAINFO",
+];
 /// Within the cache folder: the result's files, their list, and the [`BuilderOutcome`].
 pub(crate) const WORK_FOLDER: &str = "work";
 pub(crate) const LIST_FILE: &str = "result.list";

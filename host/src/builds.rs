@@ -119,6 +119,7 @@ impl Builds {
     pub(crate) fn environment(&self, is_isolated: bool, has_sandbox: bool) -> BTreeMap<String, String> {
         let mut variables = environment::inherited(|name| std::env::var(name).ok(), is_isolated, has_sandbox);
         variables.extend(self.config.env.clone());
+        environment::share_authorities(&mut variables);
         variables
     }
 

@@ -5,7 +5,7 @@
 
 use super::program::{BuildProgram, RUN_FOLDER, TEMPORARY_FOLDER};
 use super::step::{self, StepError, announce};
-use super::{BuilderTask, lowering, registries, system_tools};
+use super::{BuilderTask, CA_VARIABLES, lowering, registries, system_tools};
 use atoll_bundle::{PackedBundle, pack_filtered, remove_tree};
 use atoll_model::Check;
 use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER, SYSTEM_TOOLS};
@@ -17,10 +17,8 @@ use std::path::Path;
 /// What package managers need as root.
 const CAPABILITIES: &str =
     "CHOWN,DAC_OVERRIDE,FOWNER,FSETID,KILL,NET_BIND_SERVICE,SETFCAP,SETGID,SETUID,SYS_CHROOT";
-/// Where the steps find the host's CAs, and the variables that say so.
+/// Where the steps find the host's CAs.
 const CA_FILE: &str = "/run/atoll-ca.pem";
-const CA_VARIABLES: [&str; 5] =
-    ["SSL_CERT_FILE", "PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
 
 /// Writes the layout, or a static site's files, into `work`, which does not exist yet. Also returns the image's health check, which a layout loses.
 pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Option<Check>), StepError> {

@@ -1,9 +1,10 @@
 //! The variables of the node that builds inherit: its proxy, its package registries and its CAs.
 
+use crate::builder::CA_VARIABLES;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-const INHERITED: [&str; 26] = [
+const INHERITED: [&str; 19] = [
     "HTTP_PROXY",
     "HTTPS_PROXY",
     "NO_PROXY",
@@ -22,14 +23,7 @@ const INHERITED: [&str; 26] = [
     "GOPROXY",
     "GOSUMDB",
     "JAVA_HOME",
-    "SSL_CERT_FILE",
     "SSL_CERT_DIR",
-    "PIP_CERT",
-    "REQUESTS_CA_BUNDLE",
-    "CURL_CA_BUNDLE",
-    "NODE_EXTRA_CA_CERTS",
-    "GIT_SSL_CAINFO",
-    "CARGO_HTTP_CAINFO",
 ];
 /// Where version managers keep their toolchains. They would look in the build's own home folder.
 const TOOLCHAINS: [(&str, &str); 4] = [
@@ -63,12 +57,29 @@ pub(super) fn inherited(
         };
         Some((name.to_owned(), own(name).or_else(usual)?))
     };
-    INHERITED.into_iter().filter_map(inherit).chain(TOOLCHAINS.into_iter().filter_map(toolchain)).collect()
+    let variables = INHERITED.into_iter().chain(CA_VARIABLES).filter_map(inherit);
+    variables.chain(TOOLCHAINS.into_iter().filter_map(toolchain)).collect()
+}
+
+/// Gives `SSL_CERT_FILE` to the tools that read only a variable of their own, such as Node.
+pub(super) fn share_authorities(variables: &mut BTreeMap<String, String>) {
+    let Some(file) = variables.get("SSL_CERT_FILE").cloned() else { return };
+    for name in CA_VARIABLES {
+        variables.entry(name.to_owned()).or_insert_with(|| file.clone());
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_variable_names_the_cas_of_all_tools() {
+        let pairs = [("SSL_CERT_FILE", "/all.pem"), ("PIP_CERT", "/pip.pem")];
+        let mut variables = BTreeMap::from(pairs.map(|(name, file)| (name.to_owned(), file.to_owned())));
+        share_authorities(&mut variables);
+        assert_eq!([&variables["NODE_EXTRA_CA_CERTS"], &variables["PIP_CERT"]], ["/all.pem", "/pip.pem"]);
+    }
 
     #[test]
     fn a_build_gets_the_registries_but_no_passwords() {
