@@ -8,6 +8,18 @@ use crate::sources::Sources;
 use crate::{declarations, python};
 use std::collections::BTreeMap;
 
+/// How programs that were written for a hosted PostgreSQL ask for TLS, without verification.
+const TLS_SETTINGS: [&str; 8] = [
+    "rejectUnauthorized",
+    "ssl_require=True",
+    "ssl_require=not ",
+    "sslmode=require",
+    "sslmode='require'",
+    "sslmode=\"require\"",
+    "'sslmode': 'require'",
+    "\"sslmode\": \"require\"",
+];
+
 /// How a program is told about its database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectionSettings {
@@ -15,6 +27,8 @@ pub struct ConnectionSettings {
     pub variables: BTreeMap<String, ConnectionPart>,
     /// Set if its URLs must name a driver, as in `postgresql+asyncpg`.
     pub scheme: Option<&'static str>,
+    /// Whether it may refuse a PostgreSQL without TLS.
+    pub requires_tls: bool,
 }
 
 impl ConnectionSettings {
@@ -35,7 +49,8 @@ impl ConnectionSettings {
         }
         variables
             .extend(of_framework(folder, database).into_iter().map(|(name, part)| (name.to_owned(), part)));
-        Self { variables, scheme: python::url_scheme(folder, &sources, database) }
+        let requires_tls = database == Database::Postgres && TLS_SETTINGS.iter().any(|text| sources.contain(text));
+        Self { variables, scheme: python::url_scheme(folder, &sources, database), requires_tls }
     }
 }
 
@@ -105,6 +120,14 @@ mod tests {
         assert_eq!(names(&[code]), ["DB_URL"]);
         assert_eq!(names(&[code, (".env.example", "DB_HOST=localhost")]), ["DB_HOST", "DB_NAME", "DB_URL"]);
         assert!(names(&[("artisan", "")]).contains(&"DB_CONNECTION".to_owned()));
+    }
+
+    #[test]
+    fn a_program_for_a_hosted_postgresql_requires_tls() {
+        let requires = |file| ConnectionSettings::detect(&Files(&[file]), ".", Postgres).requires_tls;
+        assert!(requires(("db.js", "new Pool({ ssl: { rejectUnauthorized: false } })")));
+        assert!(requires(("settings.py", "dj_database_url.config(ssl_require=True)")));
+        assert!(!requires(("settings.py", "dj_database_url.config(ssl_require=False)")));
     }
 
     #[test]

@@ -56,12 +56,13 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     let image = (runtime == DatabaseRuntime::Image)
         .then(|| args.image.clone().unwrap_or_else(|| args.database.image()));
     let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
-    let service = DatabaseService { database: args.database, name, region, runtime, image };
+    let mut service = DatabaseService { database: args.database, name, region, runtime, image, has_tls: false };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
     let clients = clients::choose(&manifest, &args.clients)?;
     check_names(&manifest, &service, variable, &clients)?;
     // COMPAT(3a0bc0ae): scripts may add the other variables themselves.
     let detects = args.variable.is_none() && manifest.version > 1;
+    service.has_tls = detects && clients::require_tls(&manifest, &service, &clients);
     let variables = clients::variables(&manifest, &service, variable, &clients, detects);
     let edited = text.with_database(&service, &variables);
     if let Err(errors) = atoll_manifest::parse(&edited, &manifest.file, &manifest.folder) {

@@ -14,7 +14,8 @@ pub(crate) fn for_output(lines: &[String], service: &str) -> Option<String> {
     } else if wrote(&["cannot open shared object file"]) {
         format!("add the missing library to `service.{service}.build.packages`, or to its image")
     } else if wrote(&["server does not support SSL"]) || wrote(&["SSL is not enabled on the server"]) {
-        "turn off TLS in the app's settings for its database: the platform encrypts that connection"
+        "turn off TLS in the app's settings for its database, since the platform encrypts that connection, or add \
+         `settings = { ssl = \"on\" }` to its `database`"
             .to_owned()
     } else if wrote(&["relation \"", "does not exist"])
         || wrote(&["Table '", "doesn't exist"])

@@ -50,6 +50,11 @@ pub(super) fn variables(
     clients.iter().map(of_client).collect()
 }
 
+/// Whether the source of a client insists on TLS.
+pub(super) fn require_tls(manifest: &Manifest, service: &DatabaseService, clients: &[ServiceName]) -> bool {
+    clients.iter().filter_map(|name| detect(manifest, service, name)).any(|settings| settings.requires_tls)
+}
+
 /// `None` if the client's source is not here, or if it has one of those variables, and so another database.
 fn detect(
     manifest: &Manifest,
@@ -87,7 +92,7 @@ mod tests {
         let manifest = atoll_manifest::parse(text, "atoll.toml", folder.path()).unwrap();
         let (name, region) = ("db".parse().unwrap(), "fra".parse().unwrap());
         let (database, runtime) = (Database::Mysql, DatabaseRuntime::Provided);
-        let service = DatabaseService { database, name, region, runtime, image: None };
+        let service = DatabaseService { database, name, region, runtime, image: None, has_tls: false };
         let all = variables(&manifest, &service, "URL", &choose(&manifest, &[]).unwrap(), true);
         let (url, values) = (service.url(), all.values().map(|one| Vec::from_iter(one.values())));
         assert_eq!(

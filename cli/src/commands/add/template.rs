@@ -14,6 +14,8 @@ pub(super) struct DatabaseService {
     pub runtime: DatabaseRuntime,
     /// Set with [`DatabaseRuntime::Image`].
     pub image: Option<String>,
+    /// Whether it offers TLS, for a client that insists on it.
+    pub has_tls: bool,
 }
 
 impl DatabaseService {
@@ -75,8 +77,9 @@ impl DatabaseService {
             }
             DatabasePrograms::Host => (r#", runtime = "host""#.to_owned(), String::new()),
         };
+        let settings = if self.has_tls { r#", settings = { ssl = "on" }"# } else { "" };
         format!(
-            "[service.{name}]\ndatabase = {{ engine = \"{}\"{keys} }}\n{image}region   = \"{region}\"\n",
+            "[service.{name}]\ndatabase = {{ engine = \"{}\"{keys}{settings} }}\n{image}region   = \"{region}\"\n",
             engine.name
         )
     }

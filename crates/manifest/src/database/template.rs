@@ -1,7 +1,8 @@
 //! The manifest text of each database.
 //!
 //! In a template, `@word@` is a placeholder, and a line that begins with `?VARIANT ` is only for that variant: `image` or
-//! `program`, which is either `host` or `provided`; `mysql` or `mariadb`; and `inline` for a manifest's own text, or else `merged`.
+//! `program`, which is either `host` or `provided`; `mysql` or `mariadb`; `inline` for a manifest's own text, or else `merged`;
+//! and `tls` for a server that needs a certificate.
 
 /// The label of a service with the major version of its PostgreSQL, where the manifest shows that.
 pub const VERSION_LABEL: &str = "database_version";
@@ -99,6 +100,14 @@ impl DatabaseTemplate<'_> {
         format!("{service}-password")
     }
 
+    /// Whether the settings turn PostgreSQL's TLS on, and name no certificate.
+    fn needs_certificate(&self) -> bool {
+        let arguments = Vec::from_iter(self.arguments.iter().map(|argument| argument.to_lowercase()));
+        let is_on = |argument: &String| matches!(argument.strip_prefix("--ssl="), Some("on" | "true" | "yes" | "1"));
+        arguments.iter().any(is_on)
+            && !arguments.iter().any(|argument| argument.replace('-', "_").starts_with("__ssl_cert_file="))
+    }
+
     /// The service's tables. With a region, they are complete, and can stand in a manifest.
     #[must_use]
     pub fn text(&self, region: Option<&str>) -> String {
@@ -111,6 +120,7 @@ impl DatabaseTemplate<'_> {
         let is_mariadb = self.programs == DatabasePrograms::Host || image.contains("mariadb");
         variants.push(if is_mariadb { "mariadb" } else { "mysql" });
         variants.push(if region.is_some() { "inline" } else { "merged" });
+        variants.extend(self.needs_certificate().then_some("tls"));
         let lines = self.engine.template.split_inclusive('\n').filter_map(|line| {
             match line.strip_prefix('?').and_then(|rest| rest.split_once(' ')) {
                 Some((variant, line)) => variants.contains(&variant).then_some(line),

@@ -5,6 +5,8 @@ use super::shop::{Shop, on_hosts};
 use atoll_testkit::{CliOutput, containers, require};
 use std::fs;
 
+const POSTGRESQL_SETTINGS: &str = "settings = { work_mem = '7MB', ssl = 'on' }";
+
 impl Shop {
     fn import(&self, dump: &[u8]) -> CliOutput {
         fs::write(self.folder.join("given"), dump).unwrap();
@@ -53,7 +55,7 @@ impl Shop {
 #[test]
 fn postgresql() {
     require!("basics", "postgresql", "root", "namespaces");
-    check_postgresql(&Shop::start(on_hosts(), &DATABASES[0], "host", "settings.work_mem = '7MB'"));
+    check_postgresql(&Shop::start(on_hosts(), &DATABASES[0], "host", POSTGRESQL_SETTINGS));
 }
 
 #[test]
@@ -71,7 +73,7 @@ fn mariadb() {
 #[test]
 fn provided_programs() {
     require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces", "conda-forge");
-    check_postgresql(&Shop::start(on_hosts(), &DATABASES[0], "provided", "settings.work_mem = '7MB'"));
+    check_postgresql(&Shop::start(on_hosts(), &DATABASES[0], "provided", POSTGRESQL_SETTINGS));
     check_redis(&Shop::start(on_hosts(), &DATABASES[1], "provided", "settings.maxclients = '77'"));
     check_mysql(&Shop::start(on_hosts(), &DATABASES[2], "provided", "settings.max_connections = '20'"));
 }
@@ -85,7 +87,7 @@ fn containers() {
         engine.options(&["was"]),
         &DATABASES[0],
         "image",
-        "settings.work_mem = '7MB'",
+        POSTGRESQL_SETTINGS,
     ));
     check_redis(&Shop::start(engine.options(&["was"]), &DATABASES[1], "image", "settings.maxclients = '77'"));
 }
@@ -93,8 +95,11 @@ fn containers() {
 fn check_postgresql(shop: &Shop) {
     let order = "select string_agg(n, ' ' order by n) from unnest(array['Zoe', 'adam', 'Émile']) n;";
     assert_eq!(shop.query(&format!("show work_mem; {order}")), "7MB\nadam Émile Zoe\n");
-    let strict = format!("PGSSLMODE=require psql \"${}\" -c 'select 1'", shop.database.variable);
-    let _done = shop.atoll.run(&["exec", "shop/web", "--", "sh", "-c", &strict]).expect_code(0);
+    for (options, has_tls) in [("", "f\n"), ("&sslmode=require", "t\n")] {
+        let query = "select ssl from pg_stat_ssl where pid = pg_backend_pid()";
+        let script = format!("PGSSLMODE=require psql \"${}{options}\" -Atc '{query}'", shop.database.variable);
+        assert_eq!(shop.atoll.run(&["exec", "shop/web", "--", "sh", "-c", &script]).expect_code(0).stdout, has_tls);
+    }
     shop.round_trip("create view v as select * from total;");
 
     shop.query("alter database app set timezone = 'Asia/Tokyo'; create role heroku; alter table total owner to heroku;");
