@@ -49,7 +49,8 @@ impl ConnectionSettings {
         }
         variables
             .extend(of_framework(folder, database).into_iter().map(|(name, part)| (name.to_owned(), part)));
-        let requires_tls = database == Database::Postgres && TLS_SETTINGS.iter().any(|text| sources.contain(text));
+        let requires_tls =
+            database == Database::Postgres && TLS_SETTINGS.iter().any(|text| sources.contain(text));
         Self { variables, scheme: python::url_scheme(folder, &sources, database), requires_tls }
     }
 }

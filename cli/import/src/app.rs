@@ -170,6 +170,8 @@ pub(crate) struct Service {
     pub(crate) release_command: Vec<String>,
     /// The services that a deploy updates before this one's release command, by their names in the manifest.
     pub(crate) release_after: Vec<String>,
+    /// The services that are replaced before it, by their names in the manifest.
+    pub(crate) depends_on: Vec<String>,
     /// Whether the source itself says what to use instead of an image's ENTRYPOINT.
     pub(crate) has_entrypoint: bool,
     /// Whether, in a container, the command is the arguments of the image's ENTRYPOINT.

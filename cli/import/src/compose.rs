@@ -168,6 +168,7 @@ fn read_project(
         }
         commands::finish(draft, &project.variables.secrets, notes);
     }
+    order::keep_dependencies(&mut drafts);
     let start_first = order::start_first(&drafts, notes);
     restart::settle(&mut drafts, notes);
     release::convert(&mut drafts, notes);

@@ -115,8 +115,10 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if !service.release_command.is_empty() {
         let _ = writeln!(text, "release_command = {}", list(&service.release_command));
     }
-    if !service.release_after.is_empty() {
-        let _ = writeln!(text, "release_after = {}", list(&service.release_after));
+    for (key, names) in [("release_after", &service.release_after), ("depends_on", &service.depends_on)] {
+        if !names.is_empty() {
+            let _ = writeln!(text, "{key} = {}", list(names));
+        }
     }
     let port = service.port.as_ref().filter(|_| service.container.is_some());
     match (service.listens, port) {

@@ -56,7 +56,8 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
     let image = (runtime == DatabaseRuntime::Image)
         .then(|| args.image.clone().unwrap_or_else(|| args.database.image()));
     let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
-    let mut service = DatabaseService { database: args.database, name, region, runtime, image, has_tls: false };
+    let mut service =
+        DatabaseService { database: args.database, name, region, runtime, image, has_tls: false };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
     let clients = clients::choose(&manifest, &args.clients)?;
     check_names(&manifest, &service, variable, &clients)?;

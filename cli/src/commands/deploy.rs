@@ -350,7 +350,7 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
         }
         ("bundle", _) => Some(manifest.files_error(&ServiceName::new(service).ok()?, message)),
         ("run", _) => Some(manifest.run_error(&ServiceName::new(service).ok()?, message)),
-        ("image" | "release_after", _) => {
+        ("image" | "release_after" | "depends_on", _) => {
             let error = manifest.run_error(&ServiceName::new(service).ok()?, message);
             Some(ManifestError { key: format!("service.{service}.{what}"), ..error })
         }

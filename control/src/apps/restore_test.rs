@@ -33,6 +33,7 @@ pub(crate) fn preview_of(store: &Change<'_>, set: &VolumeSet) -> Option<Compiled
         allow: Vec::new(),
         release_command: Vec::new(),
         release_after: Vec::new(),
+        depends_on: Vec::new(),
         scrub_command: Vec::new(),
         sleep_after_ms: None,
         scaling: Default::default(),

@@ -68,9 +68,15 @@ pub(super) fn deadlock(needs: &BTreeMap<ServiceName, Services>, commands: &Servi
     Some(Fault { field: format!("services.{name}.release_after"), message })
 }
 
-/// A service whose `release_after` leads back to it.
-pub(super) fn in_cycle(app: &CompiledApp) -> Option<&ServiceName> {
-    app.services.keys().find(|start| reached(start, |name| listed(app, name)).contains(*start))
+/// A service whose `release_after` or `depends_on` leads back to it, and that key.
+pub(super) fn in_cycle(app: &CompiledApp) -> Option<(&ServiceName, &'static str)> {
+    let dependencies = |name: &ServiceName| {
+        app.services.get(name).into_iter().flat_map(|spec| &spec.depends_on).cloned().collect()
+    };
+    app.services.keys().find_map(|start| match reached(start, |name| listed(app, name)).contains(start) {
+        true => Some((start, "release_after")),
+        false => reached(start, dependencies).contains(start).then_some((start, "depends_on")),
+    })
 }
 
 /// The services that a command or its `prerequisites` call, directly or not, and that can start before it.
@@ -188,7 +194,11 @@ mod tests {
             needed("seed/web web/migrate migrate/db db", "seed,migrate", ""),
             "migrate>db seed>db seed>migrate seed>web web>db web>migrate"
         );
-        assert_eq!(in_cycle(&app("a b/c c/b")).map(ServiceName::as_str), Some("b"));
+        let mut app = app("a b/c c/b");
+        let cycle = |app: &CompiledApp| in_cycle(app).map(|(name, key)| format!("{name}.{key}"));
+        assert_eq!(cycle(&app).unwrap(), "b.release_after");
+        app.services.values_mut().for_each(|spec| spec.depends_on = std::mem::take(&mut spec.release_after));
+        assert_eq!(cycle(&app).unwrap(), "b.depends_on");
     }
 
     #[test]

@@ -59,9 +59,9 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
             faults.add(format!("services.{name}.primary"), "a primary service needs `public = true`");
         }
     }
-    if let Some(name) = super::start_order::in_cycle(app) {
+    if let Some((name, key)) = super::start_order::in_cycle(app) {
         let message = format!("`{name}` would wait for itself: take one entry of that cycle out");
-        faults.add(format!("services.{name}.release_after"), message);
+        faults.add(format!("services.{name}.{key}"), message);
     }
     images::check_calls(app, &mut faults);
     shared_volumes::check(app, &mut faults);

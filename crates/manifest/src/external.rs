@@ -41,6 +41,7 @@ const OF_PROGRAMS: &[&str] = &[
     "time_zone",
     "release_command",
     "release_after",
+    "depends_on",
     "scrub_command",
     "release",
     "resources",

@@ -213,6 +213,7 @@ pub(super) fn read(
         schedule,
         release_command: release_command?,
         release_after,
+        depends_on: mesh::read_siblings(table, "depends_on", siblings, problems),
         scrub_command: scrub_command.unwrap_or_default(),
         image: image::read(table, problems),
         container,

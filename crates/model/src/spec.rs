@@ -301,6 +301,9 @@ pub struct ServiceSpec {
     /// The services of the app that a deploy updates before it runs this one's release command.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_after: Vec<crate::ServiceName>,
+    /// The services of the app whose instances are replaced before its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<crate::ServiceName>,
     /// A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scrub_command: Vec<String>,
@@ -569,6 +572,11 @@ impl ServiceSpec {
                 "aliases",
                 !self.aliases.is_empty() && (is_job || self.site.is_some()),
                 "other services can't call a cron job or a static site by name",
+            ),
+            (
+                "depends_on",
+                !self.depends_on.is_empty() && (is_job || self.site.is_some() || self.is_external()),
+                "a cron job, a static site or an external service has no instances that could wait",
             ),
             ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
             (

@@ -2962,6 +2962,8 @@ export type ServiceSpec = {
   compose_inputs?: string[];
   /** How its container is set up. */
   container?: ContainerSpec;
+  /** The services of the app whose instances are replaced before its own. */
+  depends_on?: ServiceName[];
   /** How long a replaced instance may finish its open requests, ms. */
   drain_ms: number;
   /** External hosts that it may connect to through its sidecar. */

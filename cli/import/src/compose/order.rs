@@ -124,6 +124,23 @@ pub(super) fn is_awaited(drafts: &[Draft], draft: &Draft) -> bool {
     dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source())
 }
 
+/// Keeps the dependencies that become healthy without their dependents: those whose health Compose awaits too, and stores.
+/// The check of any other may need the service that would wait for it.
+pub(super) fn keep_dependencies(drafts: &mut [Draft]) {
+    for at in 0..drafts.len() {
+        let is_kept = |needed: &usize| {
+            let other = &drafts[*needed];
+            let awaits_health = |one: &Dependency| one.waits_for_health && one.name == other.name_in_source();
+            (drafts[at].dependencies.iter().any(awaits_health) || ports::of_store(other).is_some())
+                && ![at, *needed].iter().any(|one| is_one_off(drafts, *one))
+                && !needed_by(drafts, &[*needed]).contains(&at)
+        };
+        let names =
+            needs(drafts, &drafts[at]).filter(is_kept).map(|needed| drafts[needed].service.name.clone());
+        drafts[at].service.depends_on = Vec::from_iter(BTreeSet::from_iter(names));
+    }
+}
+
 /// The services that others depend on, each after those that it depends on. One that may need the result of a one-off
 /// service is left out, since release commands run with the rest of the app.
 pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {

@@ -181,7 +181,14 @@ run = ["./bare"]
     fn added(text: &str, database: Database, runtime: DatabaseRuntime, image: Option<&str>) -> String {
         let text = ManifestText::parse(text).unwrap();
         let (name, region) = ("db".parse().unwrap(), text.first_region().unwrap());
-        let service = DatabaseService { database, name, region, runtime, image: image.map(str::to_owned), has_tls: false };
+        let service = DatabaseService {
+            database,
+            name,
+            region,
+            runtime,
+            image: image.map(str::to_owned),
+            has_tls: false,
+        };
         let client = |name: &str| (name.parse().unwrap(), [("URL".to_owned(), service.url())].into());
         text.with_database(&service, &["web", "api", "dotted", "bare"].map(client).into())
     }

@@ -259,6 +259,8 @@ impl DesiredState {
                 grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
                 // COMPAT(3a0bc0ae): with `manifest = 1`, a deploy works on all services at once.
                 is_server: revision.spec.network_identity && revision.spec.protocol != Protocol::None,
+                is_database: revision.spec.is_database(),
+                depends_on: revision.spec.depends_on.clone(),
                 has_volumes: !revision.spec.volumes.is_empty(),
                 may_cluster: revision.spec.network_identity,
                 server_kind: ServerKind::of(&revision.spec),

@@ -6,7 +6,7 @@
 //! host was lost.
 
 mod data;
-mod gaps;
+mod dependencies;
 mod repair;
 mod turns;
 
@@ -16,8 +16,8 @@ use crate::config::Timing;
 use crate::scheduler::{Load, Requirements, Reservation, Runtime, Scheduler, Sibling, Workload};
 use crate::state::store::objects::{Job, LostVolumes, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
-use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
-use gaps::Gaps;
+use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role, ServiceName};
+use dependencies::Dependencies;
 use repair::Repair;
 use std::collections::{BTreeMap, BTreeSet};
 use turns::{Turn, Turns};
@@ -56,6 +56,10 @@ pub(crate) struct Target {
     pub stops_first: bool,
     /// Whether it has a port and a network identity.
     pub is_server: bool,
+    /// Whether it has volumes, and its port is not for HTTP.
+    pub is_database: bool,
+    /// The services of its app that are replaced before it.
+    pub depends_on: Vec<ServiceName>,
     /// Whether instances have volumes, so that they run where their data is.
     pub has_volumes: bool,
     /// Whether the instances of all regions can form a cluster, so that only one with volumes may pause at a time.
@@ -160,10 +164,10 @@ pub(crate) fn plan<'a>(
     let mut services = Vec::from_iter(wanted);
     services.sort_by_cached_key(|service| turns::rank(service, situation));
     let (mut turns, mut all) = (Turns::new(&services, situation), Vec::new());
-    let gaps = Gaps::new(&services, situation);
+    let dependencies = Dependencies::new(&services);
     for service in services {
         let mut actions = plan_service(service, turns.of(service), situation, &mut load);
-        gaps.postpone(service, situation, &mut actions);
+        dependencies.postpone(service, situation, &mut actions);
         if actions.iter().any(|action| matches!(action, Action::Place { .. })) {
             turns.take(service, situation.now_ms);
         }

@@ -133,6 +133,8 @@ impl Simulation {
                 server_kind: None,
                 was_idle: false,
                 is_server: false,
+                is_database: false,
+                depends_on: Vec::new(),
                 volume_host: None,
                 requirements: Requirements::new(Runtime::Container),
                 regions,

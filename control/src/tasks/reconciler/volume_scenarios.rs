@@ -116,6 +116,32 @@ fn an_app_waits_for_its_server_that_stops_first() {
 }
 
 #[test]
+fn a_service_is_replaced_after_its_dependencies() {
+    let mut simulation = database(1);
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    // Each service is its name, followed by those of its dependencies. All have volumes.
+    let placed = |services: &[&str]| {
+        let services = Vec::from_iter(services.iter().map(|names| {
+            let (name, others) = names.split_once(' ').unwrap_or((names, ""));
+            let cluster = format!("o/a/{name}").parse().unwrap();
+            let mut service = DesiredService { cluster, ..simulation.wanted() };
+            let target = service.target.as_mut().unwrap();
+            target.depends_on = others.split_whitespace().map(|name| name.parse().unwrap()).collect();
+            (target.is_server, target.is_database) = (true, name == "db");
+            service
+        }));
+        let actions = plan(&services, &load_of(&services), &simulation.situation(&BTreeSet::new()));
+        Vec::from_iter(actions.into_iter().filter_map(|action| {
+            if let Action::Place { cluster, .. } = action { Some(cluster.service.to_string()) } else { None }
+        }))
+    };
+    assert_eq!(placed(&["api search", "search", "web api"]), ["search"]);
+    assert_eq!(placed(&["db", "web"]), ["db"], "a database is assumed to be a dependency");
+    assert_eq!(placed(&["db web", "web"]), ["web"], "unless the manifest says the opposite");
+    assert_eq!(placed(&["a b", "b a", "c gone"]), ["a", "b", "c"]);
+}
+
+#[test]
 fn services_that_run_the_same_server_take_turns() {
     let member = |simulation: &Simulation, name: &str, port| {
         let spec = ServiceSpec {

@@ -103,7 +103,8 @@ impl DatabaseTemplate<'_> {
     /// Whether the settings turn PostgreSQL's TLS on, and name no certificate.
     fn needs_certificate(&self) -> bool {
         let arguments = Vec::from_iter(self.arguments.iter().map(|argument| argument.to_lowercase()));
-        let is_on = |argument: &String| matches!(argument.strip_prefix("--ssl="), Some("on" | "true" | "yes" | "1"));
+        let is_on =
+            |argument: &String| matches!(argument.strip_prefix("--ssl="), Some("on" | "true" | "yes" | "1"));
         arguments.iter().any(is_on)
             && !arguments.iter().any(|argument| argument.replace('-', "_").starts_with("__ssl_cert_file="))
     }

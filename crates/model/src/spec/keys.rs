@@ -319,6 +319,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             [jobs](../guides/apps/jobs.md#order-release-commands)",
         adjusts: fields!(release_after),
     }
+    "depends_on" {
+        example: r#"depends_on = ["api"]"#,
+        default: "none",
+        text: "The services whose instances are [replaced before](../guides/apps/deploys.md#the-order-of-services) its own",
+        adjusts: fields!(depends_on),
+    }
     "scrub_command" {
         example: r#"scrub_command = ["./anonymize"]"#,
         default: "none",

@@ -382,6 +382,26 @@ fn a_starting_program_waits_for_the_services_of_its_app() {
 }
 
 #[test]
+fn a_new_client_never_meets_the_old_server() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let server = "echo $ROUND >round; sleep 2; exec python3 -m http.server 4000";
+    let client = "for name in db search; do [ $$(curl -s $$name:4000/round) = $ROUND ] || exit 1; done; \
+                  exec python3 -m http.server $PORT";
+    for round in ["one", "two"] {
+        let manifest = format!(
+            "manifest = 2\napp = 'stack'\nregions.cdg.min = 1\nenv.ROUND = '{round}'\n\
+             service.db = {{ run = ['sh', '-c', {server:?}], files = [], port = 4000, protocol = 'tcp', volume = [{{ name = 'data' }}] }}\n\
+             service.search = {{ run = ['sh', '-c', {server:?}], files = [], port = 4000, drain = '1s' }}\n\
+             service.client = {{ run = ['sh', '-c', {client:?}], files = [], depends_on = ['search'], min_healthy_time = '1s' }}"
+        );
+        platform.deploy(&platform.manifest("stack", &manifest));
+        let instances = platform.instances("stack");
+        assert!(instances.iter().all(|instance| instance["restarts"] == 0), "{instances:?}");
+    }
+}
+
+#[test]
 fn a_member_that_sleeps_for_a_repair_is_down() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));

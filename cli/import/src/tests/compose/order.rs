@@ -74,3 +74,16 @@ fn what_a_service_calls_goes_first_with_it() {
     assert_eq!(Vec::from_iter(after), ["find", "web"]);
     assert!(to_do(&import).is_empty());
 }
+
+#[test]
+fn only_dependencies_that_need_no_dependent_are_kept() {
+    let text = "services:
+  web: { image: a, depends_on: { the_cache: {}, search: { condition: service_healthy }, peer: {} } }
+  the_cache: { image: redis }
+  search: { image: b, healthcheck: { test: 'true' } }
+  peer: { image: c }
+";
+    let (manifest, _) = deployed(text, &[]);
+    let names = service(&manifest, "web").depends_on.iter().map(ToString::to_string);
+    assert_eq!(Vec::from_iter(names), ["search", "the-cache"]);
+}

@@ -83,12 +83,7 @@ fn provided_programs() {
 fn containers() {
     require!("basics", "postgresql", "redis", "namespaces", "root", "containers", "busybox");
     let Some(engine) = containers::Engine::with_stock_images() else { return };
-    check_postgresql(&Shop::start(
-        engine.options(&["was"]),
-        &DATABASES[0],
-        "image",
-        POSTGRESQL_SETTINGS,
-    ));
+    check_postgresql(&Shop::start(engine.options(&["was"]), &DATABASES[0], "image", POSTGRESQL_SETTINGS));
     check_redis(&Shop::start(engine.options(&["was"]), &DATABASES[1], "image", "settings.maxclients = '77'"));
 }
 
@@ -97,8 +92,12 @@ fn check_postgresql(shop: &Shop) {
     assert_eq!(shop.query(&format!("show work_mem; {order}")), "7MB\nadam Émile Zoe\n");
     for (options, has_tls) in [("", "f\n"), ("&sslmode=require", "t\n")] {
         let query = "select ssl from pg_stat_ssl where pid = pg_backend_pid()";
-        let script = format!("PGSSLMODE=require psql \"${}{options}\" -Atc '{query}'", shop.database.variable);
-        assert_eq!(shop.atoll.run(&["exec", "shop/web", "--", "sh", "-c", &script]).expect_code(0).stdout, has_tls);
+        let script =
+            format!("PGSSLMODE=require psql \"${}{options}\" -Atc '{query}'", shop.database.variable);
+        assert_eq!(
+            shop.atoll.run(&["exec", "shop/web", "--", "sh", "-c", &script]).expect_code(0).stdout,
+            has_tls
+        );
     }
     shop.round_trip("create view v as select * from total;");
 
