@@ -60,9 +60,12 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
         DatabaseService { database: args.database, name, region, runtime, image, has_tls: false };
     let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
     let clients = clients::choose(&manifest, &args.clients)?;
-    check_names(&manifest, &service, variable, &clients)?;
     // COMPAT(3a0bc0ae): scripts may add the other variables themselves.
     let detects = args.variable.is_none() && manifest.version > 1;
+    if detects && args.name.is_none() {
+        service.name = clients::free_name(&manifest, &service, &clients);
+    }
+    check_names(&manifest, &service, variable, &clients)?;
     service.has_tls = detects && clients::require_tls(&manifest, &service, &clients);
     let variables = clients::variables(&manifest, &service, variable, &clients, detects);
     let edited = text.with_database(&service, &variables);
@@ -135,7 +138,7 @@ fn check_names(
         return Err(unchanged(manifest, &format!("it already uses the secret `{secret}`"))
             .fix("choose another service name with --name"));
     }
-    if variable == format!("{}_URL", name.as_str().to_uppercase().replace('-', "_")) {
+    if variable == service.call_variable() {
         return Err(unchanged(manifest, &format!("`calls` sets {variable} for a service named `{name}`"))
             .fix("choose another --name or --variable"));
     }

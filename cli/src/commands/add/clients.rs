@@ -50,6 +50,14 @@ pub(super) fn variables(
     clients.iter().map(of_client).collect()
 }
 
+/// The service's name, or another one if a client reads the variable that `calls` would set, such as `DB_URL`.
+pub(super) fn free_name(manifest: &Manifest, service: &DatabaseService, clients: &[ServiceName]) -> ServiceName {
+    let mut settings = clients.iter().filter_map(|name| detect(manifest, service, name));
+    let is_read = settings.any(|settings| settings.variables.contains_key(&service.call_variable()));
+    let other = format!("main-{}", service.name).parse().ok().filter(|_| is_read);
+    other.unwrap_or_else(|| service.name.clone())
+}
+
 /// Whether the source of a client insists on TLS.
 pub(super) fn require_tls(manifest: &Manifest, service: &DatabaseService, clients: &[ServiceName]) -> bool {
     clients.iter().filter_map(|name| detect(manifest, service, name)).any(|settings| settings.requires_tls)
@@ -93,6 +101,11 @@ mod tests {
         let (name, region) = ("db".parse().unwrap(), "fra".parse().unwrap());
         let (database, runtime) = (Database::Mysql, DatabaseRuntime::Provided);
         let service = DatabaseService { database, name, region, runtime, image: None, has_tls: false };
+        let name = || free_name(&manifest, &service, &choose(&manifest, &[]).unwrap()).to_string();
+        std::fs::write(folder.path().join("url.js"), "process.env.DB_URL").unwrap();
+        assert_eq!(name(), "main-db");
+        std::fs::remove_file(folder.path().join("url.js")).unwrap();
+        assert_eq!(name(), "db");
         let all = variables(&manifest, &service, "URL", &choose(&manifest, &[]).unwrap(), true);
         let (url, values) = (service.url(), all.values().map(|one| Vec::from_iter(one.values())));
         assert_eq!(

@@ -24,6 +24,11 @@ impl DatabaseService {
         DatabaseTemplate::secret(self.name.as_str())
     }
 
+    /// The variable that `calls` sets for it. That has no password.
+    pub(super) fn call_variable(&self) -> String {
+        format!("{}_URL", self.name.as_str().to_uppercase().replace('-', "_"))
+    }
+
     pub(super) fn url(&self) -> String {
         self.value(ConnectionPart::Url, None)
     }
