@@ -1,7 +1,7 @@
 //! Decides whether a service's old and new containers may run side by side during a deploy.
 
 use super::{Draft, keys, ports};
-use crate::app::Protocol;
+use crate::app::{Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::Fields;
 
@@ -71,11 +71,15 @@ fn program_of(draft: &Draft) -> Vec<&String> {
     draft.effective_words().enumerate().take_while(is_name).map(|(_, word)| word).collect()
 }
 
-/// Whether another service runs the same server and has this one's address, as the members of a cluster do.
+/// Whether another service runs the same server and has this one's address, as the members of a cluster do. The URL of a web
+/// server is for its workers.
 fn is_called_by_twin(drafts: &[Draft], at: usize) -> bool {
     let own = &drafts[at];
+    let urls = Vec::from_iter(own.hosts.iter().map(|host| format!("http://{}", host.text)));
+    let is_url = |value: &Setting| matches!(value, Setting::Text(text) if urls.iter().any(|url| text.starts_with(url)));
     drafts.iter().enumerate().any(|(position, other)| {
         position != at
+            && !other.service.env.iter().any(|variable| is_url(&variable.value))
             && other.callees.contains(&at)
             && other.service.container == own.service.container
             && program_of(other) == program_of(own)

@@ -213,6 +213,8 @@ fn brokers_and_seeds_stop_before_their_successors_start() {
   workers: { image: acme/worker, deploy: { replicas: 2, update_config: { order: stop-first } } }
   api: { image: acme/shop, command: python -m shop.api, ports: ['82:8000'], expose: [9090] }
   jobs: { image: acme/shop, command: python -m shop.jobs, environment: ['SITE_URL=http://api:8000'] }
+  site: { image: acme/site, command: java -jar app.jar, ports: ['83:8000'] }
+  mailer: { image: acme/site, command: java -jar app.jar --worker, environment: ['API_URL=http://site:8000'] }
   eager: { image: memcached, deploy: { update_config: { order: start-first } } }
   alone: { image: acme/web, ports: ['81:80'], deploy: { update_config: { order: stop-first } } }
   db: { image: postgres }";
@@ -220,6 +222,6 @@ fn brokers_and_seeds_stop_before_their_successors_start() {
     let stops_first =
         |name: &str| service(&manifest, name).release.strategy == atoll_model::release::Strategy::Immediate;
     assert_eq!(["seed", "bus", "alone"].map(stops_first), [true; 3]);
-    assert_eq!(["api", "jobs"].map(stops_first), [false; 2]);
+    assert_eq!(["api", "jobs", "site"].map(stops_first), [false; 3]);
     assert_eq!(["web", "backend", "member", "workers", "eager", "db"].map(stops_first), [false; 6]);
 }
