@@ -35,7 +35,10 @@ pub(crate) fn is_idle(spec: &ServiceSpec) -> bool {
     let words = parts.into_iter().flatten().flatten().flat_map(|argument| argument.split_whitespace());
     let words = words.map(|word| word.rsplit('/').next().unwrap_or(word));
     let is_wrapper = |word: &&str| matches!(*word, "sh" | "bash" | "busybox" | "-c" | "exec");
-    matches!(Vec::from_iter(words.skip_while(is_wrapper))[..], ["sleep", _] | ["tail", "-f" | "-F", "null"])
+    matches!(
+        Vec::from_iter(words.skip_while(is_wrapper))[..],
+        ["sleep", _] | ["tail", "-f" | "-F", "null"] | ["while", "true;" | ":;", "do", "sleep", _, "done"]
+    )
 }
 
 /// The spec that says of which cluster a service is a member: for an idle one, its last other command. One that never had
@@ -311,7 +314,7 @@ mod tests {
     fn is_refused(services: &[(&str, [usize; 3])]) -> bool {
         let text = "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.a.run = ['new']\n\
                     service.idle.run = ['sh', '-c', 'tail -f /dev/null']\n\
-                    service.portless = { run = ['sleep', 'infinity'], port = false }";
+                    service.portless = { run = ['sh', '-c', 'while true; do sleep 3600; done'], port = false }";
         let app = atoll_manifest::parse(text, "atoll.toml", "/app".as_ref()).unwrap().compile();
         let service = |&(name, [healthy, unhealthy, lost]): &(&str, [usize; 3])| {
             (name.parse().unwrap(), ServiceMembers { healthy, unhealthy, lost, ..ServiceMembers::default() })
