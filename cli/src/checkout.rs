@@ -1,8 +1,10 @@
 //! Asks git which files of a working copy belong to its project.
 
+use crate::out;
 use atoll_bundle::SourceRules;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Once;
 
 /// The rules for a `context` of the manifest in `top`. Without a repository, `.gitignore` files still apply. Blocks.
 pub(crate) fn rules(top: &Path, context: &Path) -> SourceRules {
@@ -17,11 +19,26 @@ pub(crate) fn rules(top: &Path, context: &Path) -> SourceRules {
     }
 }
 
-/// Some of the committed files below a folder. None if git is not installed.
+/// Some of the committed files below a folder. None if git fails, as when it is not installed or distrusts the folder's owner.
 fn tracked(folder: &Path, options: &[&str]) -> Vec<String> {
+    static WARNING: Once = Once::new();
     let mut git = Command::new("git");
     git.args(["-c", "core.fsmonitor=false", "ls-files", "-z", "--cached"]).args(options);
-    let listed =
-        git.current_dir(folder).stdin(Stdio::null()).output().map(|output| output.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&listed).split_terminator('\0').map(str::to_owned).collect()
+    let cause = match git.current_dir(folder).stdin(Stdio::null()).output() {
+        Ok(output) if output.status.success() => {
+            return String::from_utf8_lossy(&output.stdout)
+                .split_terminator('\0')
+                .map(str::to_owned)
+                .collect();
+        }
+        Ok(output) => String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    WARNING.call_once(|| {
+        out::note(&out::harmless(&format!(
+            "warning: git can't list the committed files ({cause}), so all that .gitignore matches are left out: make \
+             `git status` work here, or name those files in .atollignore, as in `!config.py`"
+        )));
+    });
+    Vec::new()
 }
