@@ -30,6 +30,8 @@ const SYSTEM_FOLDERS: &[&str] = &["/etc", "/run", "/var/run", "/var/log"];
 const TRANSIENT_ENDINGS: &[&str] = &["log", "pid", "lock", "pyc"];
 const MEDIA_ENDINGS: &[&str] =
     &["jpg", "jpeg", "png", "gif", "webp", "avif", "heic", "pdf", "mp3", "mp4", "docx", "xlsx"];
+/// Small apps keep their records in these. Tools have their settings in them too, in hidden and system folders.
+const TEXT_ENDINGS: &[&str] = &["md", "csv", "json"];
 /// Such files that a program writes so soon after its start are taken for its own assets.
 const START_TIME: Duration = Duration::from_secs(20);
 const UPLOAD_FOLDERS: &[&str] = &["/uploads/", "/upload/", "/media/", "/attachments/", "/storage/app/"];
@@ -153,8 +155,9 @@ impl EphemeralData {
             .parent()?
             .to_str()
             .filter(|folder| folder.len() > 1 && !folder.contains(char::is_control))?;
-        MEDIA_ENDINGS
-            .contains(&ending.as_str())
+        let is_of_tool = folder.split('/').any(|name| name.starts_with('.'))
+            || SYSTEM_FOLDERS.iter().any(|system| file.starts_with(system));
+        (MEDIA_ENDINGS.contains(&ending.as_str()) || (TEXT_ENDINGS.contains(&ending.as_str()) && !is_of_tool))
             .then(|| Self { kind: "files in", path: format!("{folder}/") })
     }
 
@@ -197,6 +200,16 @@ mod tests {
             .unwrap();
         assert_eq!(find(root.path(), "", 0), ["avatars/"]);
         assert!(find(root.path(), "", atoll_process::clock::unix_ms() - 1_000).is_empty());
+    }
+
+    #[test]
+    fn records_in_text_files_count_unless_they_are_a_tool_s() {
+        let path = |file: &str| EphemeralData::of_media(file.as_ref()).map(|data| data.path);
+        assert_eq!(
+            ["posts/a.md", "/app/data/users.json"].map(|file| path(file).unwrap()),
+            ["posts/", "/app/data/"]
+        );
+        assert_eq!(["/root/.config/a.json", "/etc/app/a.json"].map(path), [None, None]);
     }
 
     #[test]
