@@ -43,6 +43,12 @@ impl ConnectionSettings {
         let names = sources.variables().into_iter().chain(declarations::names(folder));
         let parts = names.filter_map(|name| Some((ConnectionPart::of(&name, database)?, name)));
         let mut variables: BTreeMap<_, _> = parts.map(|(part, name)| (name, part)).collect();
+        // The driver's option says what a variable is, whatever its name.
+        let urls =
+            sources.names_after("connectionString: process.env.").filter(|_| database == Database::Postgres);
+        variables.extend(
+            urls.filter(|name| !name.contains("TEST")).map(|name| (name.to_owned(), ConnectionPart::Url)),
+        );
         // Without a host, `DB_NAME` may be the file of SQLite.
         if !variables.values().any(|part| *part == ConnectionPart::Host) {
             variables.retain(|_, part| *part == ConnectionPart::Url);
@@ -119,6 +125,8 @@ mod tests {
         };
         let code = ("db.js", "process.env.DB_NAME, process.env.DB_URL");
         assert_eq!(names(&[code]), ["DB_URL"]);
+        let pool = Files(&[("db.js", "new Pool({ connectionString: process.env.DATABASE })")]);
+        assert_eq!(ConnectionSettings::detect(&pool, ".", Postgres).variables["DATABASE"], Url);
         assert_eq!(names(&[code, (".env.example", "DB_HOST=localhost")]), ["DB_HOST", "DB_NAME", "DB_URL"]);
         assert!(names(&[("artisan", "")]).contains(&"DB_CONNECTION".to_owned()));
     }

@@ -90,7 +90,12 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
     let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
-    match (start::production_script(&package, library.is_some() || framework.is_some()), framework) {
+    let watching = || start::watching_script(&package).filter(|_| library.is_some() && framework.is_none());
+    let script = start::production_script(&package, library.is_some() || framework.is_some());
+    match (
+        script.or_else(|| watching().filter(|_| package.main().is_none_or(|main| !folder.has(main)))),
+        framework,
+    ) {
         (Some(line), _) => start::apply(&package, line, &mut program),
         (None, Some((.., run))) => program.run = owned(run),
         (None, None) if library.is_none() && SITES.iter().any(|(name, ..)| package.uses(name)) => {
@@ -126,6 +131,9 @@ fn has_adapter_auto(folder: &Folder<'_>) -> bool {
 /// A site that a build makes, such as with Vite.
 pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
     let package = Package::read(folder)?;
+    if let Some(program) = vitepress(&package) {
+        return Some(program);
+    }
     package.script("build").filter(|_| !lacks_adapter(folder) && renderer(folder).is_none())?;
     let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
     let named = config(folder, tool).and_then(|code| {
@@ -137,6 +145,21 @@ pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
         .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
     let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
     Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+/// VitePress builds below the folder that its command names. Beside another build, it is only that project's manual.
+fn vitepress(package: &Package<'_>) -> Option<Program> {
+    let line = package.script("build").or_else(|| package.script("docs:build"))?;
+    let root = line.split_once("vitepress build")?.1.split_whitespace().next();
+    let root = root.filter(|word| word.starts_with(char::is_alphanumeric) && !word.contains(".."));
+    let folder = crate::folder::join(root.unwrap_or_default(), ".vitepress/dist");
+    let site = Some(Site { folder, spa: false });
+    let program = package.built(Program { site, ..Program::new("VitePress, as a static site") });
+    Some(if package.script("build").is_some() {
+        program
+    } else {
+        program.build_step(&package.in_folder(line))
+    })
 }
 
 fn is_single_page_router(folder: &Folder<'_>) -> bool {
@@ -328,6 +351,16 @@ mod tests {
                     ("migrations/1.js", ""),
                 ],
                 &[r#"release_command = ["knex", "migrate:latest"]"#, "driver for MongoDB"],
+            ),
+            (
+                &[package(
+                    r#"{"scripts":{"docs:build":"vitepress build docs"},"devDependencies":{"vitepress":"1"}}"#,
+                )],
+                &["static = \"docs/.vitepress/dist\"", "vitepress build docs"],
+            ),
+            (
+                &[package(r#"{"scripts":{"build":"vitepress build"},"devDependencies":{"vitepress":"1"}}"#)],
+                &["static = \".vitepress/dist\"", "npm run build"],
             ),
             (&[package(r#"{"dependencies":{"puppeteer":"24"}}"#), ("app.js", "")], &["needs a browser"]),
             (&[package("{}"), ("app.js", ""), ("mise.toml", "[tools]\nnode = '24'")], &["node = \"24\""]),

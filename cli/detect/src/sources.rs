@@ -57,6 +57,12 @@ impl Sources {
         self.0.iter().any(|code| code.contains(text))
     }
 
+    /// The names that follow a text.
+    pub(crate) fn names_after<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
+        let rests = self.0.iter().flat_map(move |code| code.split(text).skip(1));
+        rests.filter_map(|rest| rest.split(|char| !is_word(char)).next().filter(|name| !name.is_empty()))
+    }
+
     pub(crate) fn variables(&self) -> BTreeSet<String> {
         self.0.iter().flat_map(|code| variables(code)).collect()
     }

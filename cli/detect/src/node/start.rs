@@ -77,6 +77,13 @@ fn is_development_server(line: &str) -> bool {
     DEVELOPMENT_SERVERS.iter().any(|start| words.starts_with(&Vec::from_iter(start.split(' '))))
 }
 
+/// The `dev` script, if it only runs a file of TypeScript and watches that. Without the watcher, it serves in production too.
+pub(super) fn watching_script<'p>(package: &'p Package<'_>) -> Option<&'p str> {
+    package
+        .script("dev")
+        .filter(|line| matches!(words(line)[..], ["tsx", "watch", _]) && line.starts_with("tsx"))
+}
+
 /// Without npm in between, signals reach the program directly.
 pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
     let command = command_of_line(line);
@@ -97,7 +104,7 @@ pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
         [runner @ "tsx", "watch", file] | [runner @ "node", "--watch", file] => Some(owned(&[runner, file])),
         _ => None,
     };
-    if package.script("prestart").is_some() || line.contains("npm_") {
+    if package.script("prestart").is_some() || line.contains("npm_") || words == ["wireit"] {
         program.run = owned(&["npm", "start"]);
     } else {
         program.run = unwatched.unwrap_or(command.run);
@@ -123,6 +130,11 @@ mod tests {
             (&[package(parallel)], &["static = \"_site\""]),
             (&[package(&concurrently)], &["static = "]),
             (&[package(&serial)], &["npm-run-all"]),
+            (&[package(r#"{"scripts":{"start":"wireit"}}"#)], &[r#"["npm", "start"]"#]),
+            (
+                &[package(r#"{"scripts":{"dev":"tsx watch a.ts"},"dependencies":{"hono":"4"}}"#)],
+                &[r#"["tsx", "a.ts"]"#],
+            ),
             (&[package(nested)], &["static = \"dist\""]),
             (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),
             (&[package(r#"{"scripts":{"start":"nodemon -e js,ejs a.js"}}"#)], &[r#"["node", "a.js"]"#]),
