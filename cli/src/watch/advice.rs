@@ -20,10 +20,14 @@ pub(crate) fn for_output(lines: &[String], service: &str) -> Option<String> {
     } else if wrote(&["relation \"", "does not exist"])
         || wrote(&["Table '", "doesn't exist"])
         || wrote(&["no such table"])
+        // Node prints an error's fields after its message, which may then be cut off.
+        || wrote(&["code: '42P01'"])
+        || wrote(&["ER_NO_SUCH_TABLE"])
     {
         format!(
             "create its tables: name its migrations in `service.{service}.release_command`, run its setup script with \
-             `atoll run -- COMMAND`, or load its SQL with `atoll connect db < FILE`"
+             `atoll run -- COMMAND`, or load its SQL with `atoll connect db < FILE`. If no deploy has succeeded \
+             yet, `atoll deploy --service db` starts the database alone"
         )
     } else {
         return None;
