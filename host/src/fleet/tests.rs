@@ -94,7 +94,7 @@ async fn a_listener_that_an_init_started_in_its_own_session_counts_and_ends_with
     );
     let code = format!(
         "import os,sys,time\nif os.fork() == 0:\n  os.setsid()\n  \
-         os.execve(sys.executable, ['python', '-c', {child:?}], {{'PORT': os.environ['PORT']}})\ntime.sleep(600)"
+         os.execve(sys.executable, ['python', '-c', {child:?}], {{'PORT': os.environ['PORT']}})\nos.wait()\nsys.exit(1)"
     );
     let mut spec = bench.spec(run(&code), 30_000);
     spec.stop_timeout_ms = Some(30_000);
