@@ -14,6 +14,7 @@ use atoll_api_types::states::{DeployState, InstanceState};
 use atoll_model::app::CompiledApp;
 use http::Method;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -159,6 +160,34 @@ pub(crate) fn deploy_id(answer: &Value) -> Outcome<String> {
 /// whether they do.
 pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Outcome {
     deploy.warnings.iter().for_each(|warning| out::note(&format!("warning: {}", out::harmless(warning))));
+    let result = outcome_after_rollback(api, deploy, app).await;
+    if !deploy.delete
+        && let Ok(status) = api.get_as(&format!("/v1/status/{}", encode(app))).await
+    {
+        completion_warnings(deploy, &status, app)
+            .iter()
+            .for_each(|warning| out::note(&out::harmless(warning)));
+    }
+    result
+}
+
+/// Names the services that ran before a deploy, and have completed during it. A worker may do so when it loses its
+/// connection, and then counts as healthy.
+fn completion_warnings(deploy: &DeployStatus, status: &AppStatus, app: &str) -> BTreeSet<String> {
+    let has_completed = |one: &&InstanceView| {
+        let exit_ms = one.last_exit.as_ref().map_or(0, |exit| exit.at_ms);
+        one.completed && !one.draining && (one.placed_ms..=exit_ms).contains(&deploy.started_ms)
+    };
+    let warning = |InstanceView { service, .. }: &InstanceView| {
+        format!(
+            "warning: {app}/{service} has exited with status 0 during this deploy, and stays stopped. If it should keep \
+             running, run `atoll restart {app}/{service}`, and set its `restart` to \"always\""
+        )
+    };
+    status.instances.iter().filter(has_completed).map(warning).collect()
+}
+
+async fn outcome_after_rollback(api: &Api, deploy: &DeployStatus, app: &str) -> Outcome {
     let Err(mut failure) = outcome(deploy, app) else {
         return Ok(());
     };

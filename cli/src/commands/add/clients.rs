@@ -51,7 +51,11 @@ pub(super) fn variables(
 }
 
 /// The service's name, or another one if a client reads the variable that `calls` would set, such as `DB_URL`.
-pub(super) fn free_name(manifest: &Manifest, service: &DatabaseService, clients: &[ServiceName]) -> ServiceName {
+pub(super) fn free_name(
+    manifest: &Manifest,
+    service: &DatabaseService,
+    clients: &[ServiceName],
+) -> ServiceName {
     let mut settings = clients.iter().filter_map(|name| detect(manifest, service, name));
     let is_read = settings.any(|settings| settings.variables.contains_key(&service.call_variable()));
     let other = format!("main-{}", service.name).parse().ok().filter(|_| is_read);

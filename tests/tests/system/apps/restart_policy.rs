@@ -51,6 +51,22 @@ fn a_completed_program_runs_again_only_as_a_new_instance() {
 }
 
 #[test]
+fn a_deploy_names_a_worker_that_ends_during_it() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let worker = manifest("load", "on-failure", "until [ -e end ]; do sleep 0.1; done");
+    let deploy = |text: &str| {
+        platform.atoll().run_in(&platform.manifest("load", text), &["deploy"]).expect_code(0).stderr
+    };
+    let warning = "load/task has exited with status 0 during this deploy";
+    assert!(!deploy(&worker).contains(warning));
+    let both =
+        format!("{worker}[service.server]\nport = false\nrun = ['sh', '-c', 'touch end; exec sleep 600']\n");
+    assert!(deploy(&both).contains(warning));
+    assert!(!deploy(&both).contains(warning));
+}
+
+#[test]
 fn a_failure_without_a_restart_fails_the_deploy() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
