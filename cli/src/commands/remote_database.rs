@@ -93,7 +93,9 @@ impl RemoteDatabase {
         if self.database != Database::Postgres {
             return Err(Failure::failed("only PostgreSQL can be asked for them"));
         }
-        out::note("archiving the latest writes");
+        out::note(
+            "archiving the latest writes; those that clients make from now on stay in the former volumes",
+        );
         self.run(("flush", FLUSH_WAL), &[], None, |_| Ok(())).await.map(drop)
     }
 
