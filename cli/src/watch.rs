@@ -233,7 +233,8 @@ async fn outcome_after_rollback(api: &Api, deploy: &DeployStatus, app: &str) -> 
     }
     failure.exit = Exit::NotRolledBack;
     Err(failure.fix(format!(
-        "{names} was stopped, and not all that ran before runs again yet; `atoll status {app}` shows why"
+        "{names} was stopped, and not all that ran before runs again yet; `atoll status {app}` shows why. If a new \
+         version has converted its data, deploy that version again, with `--service`"
     )))
 }
 
