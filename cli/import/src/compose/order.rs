@@ -124,15 +124,11 @@ pub(super) fn is_awaited(drafts: &[Draft], draft: &Draft) -> bool {
     dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source())
 }
 
-/// Keeps the dependencies that become healthy without their dependents: those whose health Compose awaits too, and stores.
-/// The check of any other may need the service that would wait for it.
+/// Keeps the dependencies between services that keep running, unless they form a cycle.
 pub(super) fn keep_dependencies(drafts: &mut [Draft]) {
     for at in 0..drafts.len() {
         let is_kept = |needed: &usize| {
-            let other = &drafts[*needed];
-            let awaits_health = |one: &Dependency| one.waits_for_health && one.name == other.name_in_source();
-            (drafts[at].dependencies.iter().any(awaits_health) || ports::of_store(other).is_some())
-                && ![at, *needed].iter().any(|one| is_one_off(drafts, *one))
+            ![at, *needed].iter().any(|one| is_one_off(drafts, *one))
                 && !needed_by(drafts, &[*needed]).contains(&at)
         };
         let names =
@@ -169,7 +165,7 @@ pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
             needed != at && !is_one_off(drafts, needed) && !(is_deploy && order.contains(&needed))
         };
         if let Some(first) = draft.dependencies.first().filter(|_| needs(drafts, draft).any(is_unordered)) {
-            let what = "these services start at the same time: the program must retry until the others accept connections";
+            let what = "at first, these services start at the same time: the program must retry until the others accept connections";
             notes.lost(first.line, &draft.key_of("depends_on"), what);
         }
     }

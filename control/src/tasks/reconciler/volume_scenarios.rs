@@ -128,6 +128,7 @@ fn a_service_is_replaced_after_its_dependencies() {
             let target = service.target.as_mut().unwrap();
             target.depends_on = others.split_whitespace().map(|name| name.parse().unwrap()).collect();
             (target.is_server, target.is_database) = (true, name == "db");
+            service.placed.retain(|_| name != "added");
             service
         }));
         let actions = plan(&services, &load_of(&services), &simulation.situation(&BTreeSet::new()));
@@ -136,6 +137,8 @@ fn a_service_is_replaced_after_its_dependencies() {
         }))
     };
     assert_eq!(placed(&["api search", "search", "web api"]), ["search"]);
+    assert_eq!(placed(&["added search", "search"]), ["search"]);
+    assert_eq!(placed(&["added"]), ["added"]);
     assert_eq!(placed(&["db", "web"]), ["db"], "a database is assumed to be a dependency");
     assert_eq!(placed(&["db web", "web"]), ["web"], "unless the manifest says the opposite");
     assert_eq!(placed(&["a b", "b a", "c gone"]), ["a", "b", "c"]);

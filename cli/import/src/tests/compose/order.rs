@@ -76,12 +76,12 @@ fn what_a_service_calls_goes_first_with_it() {
 }
 
 #[test]
-fn only_dependencies_that_need_no_dependent_are_kept() {
+fn dependencies_are_kept_unless_they_form_a_cycle() {
     let text = "services:
-  web: { image: a, depends_on: { the_cache: {}, search: { condition: service_healthy }, peer: {} } }
+  web: { image: a, depends_on: { the_cache: {}, search: {}, peer: {} } }
   the_cache: { image: redis }
-  search: { image: b, healthcheck: { test: 'true' } }
-  peer: { image: c }
+  search: { image: b }
+  peer: { image: c, links: [web] }
 ";
     let (manifest, _) = deployed(text, &[]);
     let names = service(&manifest, "web").depends_on.iter().map(ToString::to_string);

@@ -16,9 +16,9 @@ type Sibling<'a> = (&'a DesiredService, &'a Target);
 /// How sure it is that one service needs another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dependency {
-    /// It is in `depends_on`, so it can become healthy by itself.
+    /// It is in `depends_on`.
     Declared,
-    /// It is a server that pauses. Its new program may just as well need the change of a service that waits for it.
+    /// It is a server that pauses.
     Assumed,
 }
 
@@ -31,7 +31,7 @@ impl<'a> Dependencies<'a> {
         Self(apps)
     }
 
-    /// Removes the actions that begin to replace a service, while one of its dependencies is being replaced. A replacement
+    /// Removes the actions that begin to replace or to add a service, while one of its dependencies is being replaced. A replacement
     /// that has begun goes on.
     pub(super) fn postpone(
         &self,
@@ -44,7 +44,6 @@ impl<'a> Dependencies<'a> {
         let siblings = self.0.get(&(&service.cluster.org, &service.cluster.app));
         if let Some((siblings, target)) = siblings.zip(service.target.as_ref())
             && actions.iter().any(begins)
-            && running(service).next().is_some()
             && running(service).all(|one| !target.is_run_by(one))
             && must_wait((service, target), siblings, situation)
         {
@@ -115,12 +114,15 @@ fn is_being_replaced((service, target): Sibling<'_>, situation: &Situation<'_>) 
         PlacementState::Drain => stops_first(service) && can_be_replaced(one),
     };
     let mut placements = service.placed.iter().map(|placed| &placed.placement);
-    service.jobs.is_empty()
+    let lacks_owner = target.requirements.shares_volumes && target.volume_host.is_none();
+    !lacks_owner
+        && service.jobs.is_empty()
         && !service.volumes.iter().any(VolumeSet::is_switching)
         && placements.any(|one| situation.world.is_alive(&one.host) && is_pending(one))
 }
 
-/// Whether a new instance has exited or is late. An assumed dependency is late after a third of its deadline.
+/// Whether a new instance has exited or is late. It is late before its deadline, since it may need the change of a service
+/// that waits for it.
 fn is_stuck((service, target): Sibling<'_>, dependency: Dependency, situation: &Situation<'_>) -> bool {
     let deadline_ms = situation.timing.healthy_deadline_ms;
     running(service).filter(|one| target.is_run_by(one) && !situation.is_settled(one)).any(|new| {
@@ -129,7 +131,7 @@ fn is_stuck((service, target): Sibling<'_>, dependency: Dependency, situation: &
         let patience_ms = match dependency {
             Dependency::Assumed if has_program(new, situation) => deadline_ms / 3,
             Dependency::Assumed => deadline_ms,
-            Dependency::Declared => deadline_ms.max(target.grace_ms),
+            Dependency::Declared => deadline_ms.max(target.grace_ms) / 3 * 2,
         };
         // The drain of its predecessor has a limit of its own.
         let is_next = service.predecessors(new).any(|old| old.state == PlacementState::Drain);
