@@ -21,6 +21,8 @@ use tokio::net::TcpStream;
 const ELSEWHERE_AFTER: Duration = Duration::from_secs(1);
 /// How often to look for such ports. Each look reads all of `/proc`.
 const ELSEWHERE_EVERY: Duration = Duration::from_secs(1);
+/// The limits of the pause between two looks at a backlog.
+const BACKLOG_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 /// Characters that are shown of a command's output.
 const EXEC_LINE_MAX: usize = 200;
@@ -34,6 +36,7 @@ pub(crate) struct Target {
     network: Option<FirstProcess>,
     is_container: bool,
     is_named: bool,
+    awaits_accept: bool,
     seen: Arc<Mutex<ObservedPorts>>,
 }
 
@@ -46,6 +49,8 @@ struct ObservedPorts {
     elsewhere_due: Instant,
     /// The address that accepted the last connection.
     ip: IpAddr,
+    /// The length of the main port's backlog; `None` once the program has accepted a connection.
+    backlog: Option<u32>,
 }
 
 /// Why a check failed, in one line.
@@ -62,6 +67,9 @@ pub(crate) enum CheckError {
         "nothing listens on port {0} of the container: let its program listen on $PORT, or name its port with `port`"
     )]
     InContainer(u16),
+    /// The kernel completes handshakes, but the program does not take the connections.
+    #[error("port {0} is open, but the program has not accepted a connection yet")]
+    NotAccepted(u16),
     /// The request got no HTTP response.
     #[error("GET {path} on port {port} got no answer: {cause}")]
     Http { path: String, port: u16, cause: hyper::Error },
@@ -112,6 +120,7 @@ impl Target {
             elsewhere: Vec::new(),
             elsewhere_due: Instant::now() + ELSEWHERE_AFTER,
             ip: Ipv4Addr::LOCALHOST.into(),
+            backlog: Some(0),
         };
         Self {
             port,
@@ -119,6 +128,7 @@ impl Target {
             network: None,
             is_container: false,
             is_named: false,
+            awaits_accept: false,
             seen: Arc::new(Mutex::new(seen)),
         }
     }
@@ -141,10 +151,18 @@ impl Target {
         Self { port, is_named: true, ..self.clone() }
     }
 
-    /// Sets the address through which an earlier run of the host reached the program.
+    /// Lets a TCP check pass only once the program has accepted a connection. Servers such as gunicorn open their port
+    /// before they load the app, which may take long, and fail.
+    #[must_use]
+    pub(crate) fn awaiting_accept(self) -> Self {
+        Self { awaits_accept: true, ..self }
+    }
+
+    /// Sets the address through which an earlier run of the host reached the program. Its backlog may be one of load.
     #[must_use]
     pub(crate) fn reached_at(self, ip: IpAddr) -> Self {
         self.seen().ip = ip;
+        self.seen().backlog = None;
         self
     }
 
@@ -165,8 +183,8 @@ impl Target {
 
     /// Runs the check once.
     pub(crate) async fn check(self, kind: CheckKind, timeout_ms: u64) -> Result<(), CheckError> {
-        let port = self.port;
-        let asked = async move {
+        let (port, mut late) = (self.port, CheckError::Timeout(self.port, timeout_ms));
+        let asked = async {
             if self.network.is_none() {
                 self.is_own().await?;
             }
@@ -177,12 +195,35 @@ impl Target {
             match kind {
                 CheckKind::Http(check) => client::http(stream, port, &check).await,
                 CheckKind::Grpc { service } => client::grpc(stream, port, service).await,
+                CheckKind::Tcp if self.awaits_accept => {
+                    late = CheckError::NotAccepted(port);
+                    self.until_accept().await;
+                    Ok(())
+                }
                 // A command does its own request: see `exec`.
                 CheckKind::Tcp | CheckKind::Exec { .. } => Ok(()),
             }
         };
-        let late = |_| CheckError::Timeout(port, timeout_ms);
-        tokio::time::timeout(Duration::from_millis(timeout_ms), asked).await.map_err(late)?
+        let outcome = tokio::time::timeout(Duration::from_millis(timeout_ms), asked).await;
+        outcome.map_err(|_| late)?
+    }
+
+    /// Waits until the backlog is empty or has shrunk. Only `accept` removes a connection from it, even a closed one.
+    async fn until_accept(&self) {
+        let (process, port) =
+            (self.network.as_ref().and_then(FirstProcess::get).map(|first| first.pid), self.port);
+        let mut pause = BACKLOG_PAUSES.0;
+        while self.seen().backlog.is_some() {
+            let length =
+                tokio::task::spawn_blocking(move || procfs::backlog(process, port)).await.unwrap_or(0);
+            let before = self.seen().backlog;
+            let backlog = before.filter(|before| length >= *before.max(&1)).map(|_| length);
+            self.seen().backlog = backlog;
+            if backlog.is_some() {
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(BACKLOG_PAUSES.1);
+            }
+        }
     }
 
     async fn connect(&self) -> io::Result<TcpStream> {
@@ -324,6 +365,23 @@ mod tests {
         let target = Target::new(listener.local_addr().unwrap().port(), family());
         target.clone().check(CheckKind::Tcp, 5_000).await.unwrap();
         assert_eq!(target.ip(), IpAddr::from(Ipv6Addr::LOCALHOST));
+    }
+
+    #[tokio::test]
+    async fn a_server_is_ready_once_it_has_accepted_a_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let target = Target::new(port, ProcessFamily::new(own_group(), "NAME", "value")).awaiting_accept();
+        let _waiting = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let outcome = target.clone().check(CheckKind::Tcp, 1_000).await;
+        assert!(matches!(outcome, Err(CheckError::NotAccepted(_) | CheckError::Timeout(..))), "{outcome:?}");
+        let server = tokio::spawn(async move {
+            while listener.accept().await.is_ok() {}
+            listener
+        });
+        target.clone().check(CheckKind::Tcp, 30_000).await.unwrap();
+        assert_eq!(target.seen().backlog, None, "a later backlog is one of load");
+        server.abort();
     }
 
     #[tokio::test]

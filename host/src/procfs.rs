@@ -97,6 +97,14 @@ pub(crate) fn is_taken(port: u16) -> bool {
     listening().is_ok_and(|all| all.values().any(|at| is_own(*at, port)))
 }
 
+/// How many connections to a port wait for their `accept`, in the network of a process or else in the host's.
+#[must_use]
+pub(crate) fn backlog(process: Option<u32>, port: u16) -> u32 {
+    let process = process.map_or_else(|| "self".to_owned(), |pid| pid.to_string());
+    let sockets = sockets_beside(&process).unwrap_or_default();
+    sockets.iter().filter(|socket| socket.address.port() == port).map(|socket| socket.backlog).sum()
+}
+
 /// The open sockets of a process, each with its descriptor; none if the process has ended.
 fn sockets_of(pid: u32) -> impl Iterator<Item = (PathBuf, String)> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
@@ -120,8 +128,18 @@ fn listening() -> io::Result<BTreeMap<String, SocketAddr>> {
 
 /// The same in the network of a process.
 fn listening_beside(process: &str) -> io::Result<BTreeMap<String, SocketAddr>> {
-    let mut sockets: BTreeMap<_, _> =
-        listening_in(&format!("/proc/{process}/net/tcp"))?.into_iter().collect();
+    Ok(sockets_beside(process)?.into_iter().map(|socket| (socket.name, socket.address)).collect())
+}
+
+/// A listening socket's line in `/proc/net/tcp`.
+struct ListeningSocket {
+    name: String,
+    address: SocketAddr,
+    backlog: u32,
+}
+
+fn sockets_beside(process: &str) -> io::Result<Vec<ListeningSocket>> {
+    let mut sockets = listening_in(&format!("/proc/{process}/net/tcp"))?;
     // The file is missing if IPv6 is disabled.
     sockets.extend(listening_in(&format!("/proc/{process}/net/tcp6")).unwrap_or_default());
     Ok(sockets)
@@ -129,14 +147,21 @@ fn listening_beside(process: &str) -> io::Result<BTreeMap<String, SocketAddr>> {
 
 /// The kernel lists listening sockets first (Documentation/networking/proc_net_tcp.rst). The rest is left unread: it has a
 /// line for every connection of the machine.
-fn listening_in(path: &str) -> io::Result<Vec<(String, SocketAddr)>> {
+fn listening_in(path: &str) -> io::Result<Vec<ListeningSocket>> {
     let mut sockets = Vec::new();
     for line in BufReader::new(fs::File::open(path)?).lines().skip(1) {
         let line = line?;
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { continue };
+        let [_, local, _, state, queues, _, _, _, _, inode, ..] = fields[..] else { continue };
+        // A listener's receive queue is its backlog.
+        let backlog = queues.split_once(':').and_then(|(_, length)| u32::from_str_radix(length, 16).ok());
+        let socket = |address| ListeningSocket {
+            name: format!("socket:[{inode}]"),
+            address,
+            backlog: backlog.unwrap_or(0),
+        };
         match state {
-            "0A" => sockets.extend(parse_address(local).map(|at| (format!("socket:[{inode}]"), at))),
+            "0A" => sockets.extend(parse_address(local).map(socket)),
             // A listener that closes just now, or a connection that it has not accepted yet.
             "07" | "03" => {}
             _ => break,

@@ -73,7 +73,13 @@ impl Instance {
             return;
         }
         let named = check.port.as_ref().and_then(|name| self.saved.spec.ports.get(name));
-        let target = named.map_or_else(|| target.clone(), |named| target.at_named_port(named.port));
+        let target = match named {
+            Some(named) => target.at_named_port(named.port),
+            None if self.saved.spec.checks.is_empty() && self.saved.spec.protocol.is_http() => {
+                target.awaiting_accept()
+            }
+            None => target,
+        };
         self.tasks.spawn(async move {
             let outcome = target.check(check.kind, check.timeout_ms).await.map_err(failure_of);
             Event::Checked { check: index, run, outcome }

@@ -25,6 +25,21 @@ fn any_program_runs_and_none_harms_the_platform() {
     nothing_is_left(platform);
 }
 
+#[test]
+fn a_server_that_opens_its_port_before_it_fails_to_load_replaces_nothing() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&shell(&platform, "files", &format!("exec {}", file_server())));
+    let before = platform.instance_ids("files");
+    // It outlasts `min_healthy_time`.
+    let script = "import socket, sys, time; s = socket.create_server((\"127.0.0.1\", int(sys.argv[1]))); time.sleep(9); sys.exit(3)";
+    let folder = shell(&platform, "files", &format!("exec {} -c '{script}' $PORT", python()));
+    let output = platform.atoll().run_in(&folder, &["deploy"]);
+    assert!(output.code != 0 && output.stderr.contains("has not accepted a connection"), "{output:?}");
+    assert!(platform.instance_ids("files").contains(&before[0]));
+    assert_eq!(get(&platform, "files", "/").status, 200);
+}
+
 /// The interpreter itself: a wrapper in the PATH may want an environment that instances don't get.
 fn python() -> String {
     let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
