@@ -35,6 +35,9 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let is_member = !folder.path().is_empty() && folder.top().has("go.work");
     let step = if is_member { format!("(cd ./{} && {step})", quoted(folder.path())) } else { step };
     let mut program = Program::new("Go").run(&[&built_program(name)]).build_step(&step);
+    if !is_member {
+        program = crate::node::with_assets_first(folder, program);
+    }
     program.builds_at_root = is_member;
     program.build_mut().path = owned(&["bin"]);
     let main = folder.below(package.trim_start_matches("./")).read("main.go");

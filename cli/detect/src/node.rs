@@ -1,11 +1,13 @@
 //! Node: what `package.json` says.
 
+mod assets;
 mod package;
 mod start;
 
 use crate::folder::Folder;
 use crate::port;
 use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Site, Sqlite, owned};
+pub(crate) use assets::{with_assets, with_assets_first};
 use atoll_import::literal;
 use package::Package;
 
@@ -90,21 +92,19 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
     let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
-    let watching = || start::watching_script(&package).filter(|_| library.is_some() && framework.is_none());
+    let of_bun = BUN_MAIN_FILES.iter().filter(|_| package.has_bun_lock());
+    let mut files = package.main().into_iter().chain(MAIN_FILES.iter().chain(of_bun).copied());
+    let main_file = files.find(|name| folder.has(name));
+    let may_watch = library.is_some() && framework.is_none() && main_file.is_none();
     let script = start::production_script(&package, library.is_some() || framework.is_some());
-    match (
-        script.or_else(|| watching().filter(|_| package.main().is_none_or(|main| !folder.has(main)))),
-        framework,
-    ) {
+    match (script.or_else(|| start::watching_script(&package).filter(|_| may_watch)), framework) {
         (Some(line), _) => start::apply(&package, line, &mut program),
         (None, Some((.., run))) => program.run = owned(run),
         (None, None) if library.is_none() && SITES.iter().any(|(name, ..)| package.uses(name)) => {
             return None;
         }
         (None, None) => {
-            let of_bun = BUN_MAIN_FILES.iter().filter(|_| package.has_bun_lock());
-            let mut files = package.main().into_iter().chain(MAIN_FILES.iter().chain(of_bun).copied());
-            let main = files.find(|name| folder.has(name))?;
+            let main = main_file?;
             let runtime = if package.has_bun_lock() && main.ends_with(".ts") { "bun" } else { "node" };
             program.run = owned(&[runtime, &literal(main)]);
         }
@@ -194,14 +194,6 @@ fn angular_output(folder: &Folder<'_>) -> Option<String> {
     let is_application = build["builder"].as_str().is_some_and(|builder| builder.ends_with(":application"));
     let below = path["browser"].as_str().unwrap_or(if is_application { "browser" } else { "" });
     Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
-}
-
-/// Builds the scripts and styles of a program in another language, if its `package.json` does that with Vite.
-pub(crate) fn with_assets(folder: &Folder<'_>, program: Program) -> Program {
-    match Package::read(folder).filter(|package| package.uses("vite") && package.script("build").is_some()) {
-        Some(package) => package.build_assets(program),
-        None => program,
-    }
 }
 
 /// The build alone, for the commands of a Procfile.

@@ -116,6 +116,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     }
     let variant = if libraries.is_empty() { "-slim" } else { "" };
     let program = program.runtime("python", &version.required, format!("python:{}{variant}", version.tag));
+    let program = crate::node::with_assets_first(folder, program);
     Some(program.variable("PYTHONUNBUFFERED", "1").drivers(DRIVERS, |name| packages.has(name)))
 }
 

@@ -122,17 +122,15 @@ impl<'r> Package<'r> {
         program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
     }
 
-    /// Adds the `build` script to a program in another language, whose pages need its assets.
-    pub(super) fn build_assets(&self, mut program: Program) -> Program {
+    /// Gives the build of a program in another language the version of Node that this package needs. Returns the steps that
+    /// run its `build` script.
+    pub(super) fn asset_steps(&self, program: &mut Program) -> Vec<String> {
         let (manager, install) = self.manager(self.lock_file());
-        program.image_setup.push(INSTALL_NODE);
+        if !program.image_setup.contains(&INSTALL_NODE) {
+            program.image_setup.push(INSTALL_NODE);
+        }
         program.build_mut().runtime.insert("node".to_owned(), self.version().required);
-        let steps = [
-            format!("{manager} {install}"),
-            format!("{manager} run build"),
-            "rm -rf node_modules".to_owned(),
-        ];
-        steps.iter().fold(program, |program, step| program.build_step(step))
+        vec![format!("{manager} {install}"), format!("{manager} run build")]
     }
 
     fn lock_file(&self) -> Option<&'static str> {

@@ -135,6 +135,13 @@ mod tests {
                 &[package(r#"{"scripts":{"dev":"tsx watch a.ts"},"dependencies":{"hono":"4"}}"#)],
                 &[r#"["tsx", "a.ts"]"#],
             ),
+            (
+                &[
+                    package(r#"{"scripts":{"dev":"tsx watch a.ts"},"dependencies":{"hono":"4"}}"#),
+                    ("server.js", ""),
+                ],
+                &[r#"["node", "server.js"]"#],
+            ),
             (&[package(nested)], &["static = \"dist\""]),
             (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),
             (&[package(r#"{"scripts":{"start":"nodemon -e js,ejs a.js"}}"#)], &[r#"["node", "a.js"]"#]),
