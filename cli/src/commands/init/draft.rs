@@ -164,7 +164,14 @@ impl Draft {
         let (app, files) = self.write_files(databases)?;
         out::note(&out::harmless(&format!("wrote {}", files.join(", "))));
         for database in databases {
-            add::add(&self.add_args(*database), global).await?;
+            // A repeated `atoll launch` would deploy the manifest as it is, without its database.
+            add::add(&self.add_args(*database), global).await.inspect_err(|_| {
+                if std::fs::remove_file(FILE).is_ok() {
+                    out::note(&format!(
+                        "removed {FILE} again; `--no-databases` writes one without a database"
+                    ));
+                }
+            })?;
         }
         let notes = self.tell_notes();
         let found: Vec<&str> =
