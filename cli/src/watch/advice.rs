@@ -26,8 +26,8 @@ pub(crate) fn for_output(lines: &[String], service: &str) -> Option<String> {
     {
         format!(
             "create its tables: name its migrations in `service.{service}.release_command`, run its setup script with \
-             `atoll run -- COMMAND`, or load its SQL with `atoll connect db < FILE`. If no deploy has succeeded \
-             yet, `atoll deploy --service db` starts the database alone"
+             `atoll run -- COMMAND`, or load its SQL with `atoll connect db < FILE`, where `db` is the database's \
+             service. If no deploy has succeeded yet, `atoll deploy --service db` starts the database alone"
         )
     } else {
         return None;
