@@ -45,7 +45,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// How often a held call tries a port that is still closed.
-const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The only platform fields that the instance gets, and only on public requests.
 const SHOWN: [HeaderName; 5] =

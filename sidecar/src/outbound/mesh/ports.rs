@@ -2,6 +2,7 @@
 
 use super::Mesh;
 use super::lookup::{LOOKUP_TIMEOUT, ServicePort, ServiceStatus};
+use crate::inbound::PORT_CHECK_INTERVAL;
 use crate::outbound::names::{CallTarget, MeshName};
 use atoll_model::Protocol;
 use atoll_proxy::http::headers;
@@ -16,7 +17,6 @@ use std::time::{Duration, Instant};
 const PORT_TTL: Duration = Duration::from_secs(3);
 /// Beyond this, the cache starts afresh.
 const CACHED_PORTS_MAX: usize = 256;
-const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A name, a port's number, and the query's protocol.
 type PortQuery = (MeshName, u16, &'static str);
