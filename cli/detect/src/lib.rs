@@ -19,6 +19,7 @@ mod project;
 mod python;
 mod ruby;
 mod rust;
+mod schema;
 mod site;
 mod sources;
 mod variables;
@@ -31,6 +32,7 @@ pub use connection_part::ConnectionPart;
 pub use folder::Repository;
 pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
 pub use project::{Project, Service};
+pub use schema::Schema;
 pub use warnings::warnings;
 
 use folder::Folder;

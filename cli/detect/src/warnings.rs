@@ -1,6 +1,7 @@
 //! Says what a repository has that detection can't use.
 
 use crate::folder::{Folder, Repository};
+use crate::schema::{Schema, initial_scripts};
 use crate::{go, node, site};
 
 /// Other platforms' files, and where their settings belong.
@@ -42,7 +43,7 @@ pub fn warnings(repository: &dyn Repository) -> Vec<String> {
                 .to_owned()
         }),
         site::refusal(&root),
-        initial_scripts(&root).map(|folder| {
+        initial_scripts(&root).filter(|_| Schema::detect(repository).is_none()).map(|folder| {
             format!("the database's scripts in {folder} are not run: load each after the deploy, as with `atoll connect db < FILE`")
         }),
         go::is_hugo(&root)
@@ -54,17 +55,4 @@ pub fn warnings(repository: &dyn Repository) -> Vec<String> {
             .then(|| "SvelteKit needs @sveltejs/adapter-node or @sveltejs/adapter-static here".to_owned()),
     ];
     json.chain(toml).chain(unread).chain(refusals.into_iter().flatten()).collect()
-}
-
-/// The path that a Compose file mounts for the first start of a database's official image.
-fn initial_scripts(root: &Folder<'_>) -> Option<String> {
-    let text = root.read(root.first(&[
-        "compose.yaml",
-        "compose.yml",
-        "docker-compose.yaml",
-        "docker-compose.yml",
-    ])?)?;
-    let mut mounts = text.lines().filter_map(|line| line.trim_start().strip_prefix('-'));
-    let (source, _) = mounts.find_map(|mount| mount.split_once(":/docker-entrypoint-initdb.d"))?;
-    Some(source.trim_start_matches([' ', '"', '\'']).to_owned())
 }

@@ -2,7 +2,7 @@
 
 mod dump;
 mod export;
-mod import;
+pub(super) mod import;
 mod status;
 mod upgrade;
 

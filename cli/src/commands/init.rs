@@ -2,7 +2,7 @@
 
 mod draft;
 
-pub(super) use draft::{Draft, FILE};
+pub(super) use draft::{Draft, FILE, schema_warning};
 
 use crate::args::{Global, InitArgs};
 use crate::failure::Outcome;

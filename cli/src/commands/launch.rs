@@ -2,10 +2,11 @@
 
 mod first_request;
 mod open_port;
+mod schema;
 mod unused_databases;
 mod variables;
 
-use super::init::{Draft, FILE};
+use super::init::{Draft, FILE, schema_warning};
 use super::support::agreed;
 use super::{api, api_to_change, deploy, env};
 use crate::api::Api;
@@ -13,7 +14,7 @@ use crate::args::{Database, DeployArgs, Global, LaunchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::Ready;
-use atoll_detect::RequiredVariable;
+use atoll_detect::{RequiredVariable, Schema};
 use atoll_model::AppName;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -27,10 +28,10 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     }
     // What is written depends on the platform's hosts, so nothing is written without one.
     let _reachable: Ready = api(global)?.readiness().await?;
-    let (mut values, mut required) = (variables::given(&args).await?, Vec::new());
+    let (mut values, mut required, mut schema) = (variables::given(&args).await?, Vec::new(), None);
     let is_detected = !Path::new(FILE).exists();
     if is_detected {
-        required = write_manifest(&args, global).await?;
+        (required, schema) = write_manifest(&args, global).await?;
     } else if args.init.dockerfile || args.init.no_databases {
         return Err(Failure::usage(format!("{FILE} already exists, and these options are for a new one"))
             .fix("remove the file, or run `atoll deploy`"));
@@ -49,10 +50,14 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         }
     }
     if asks && !agreed("deploy now?")? {
+        schema.iter().for_each(|schema| out::note(&schema_warning(schema)));
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
         return Ok(());
     }
     let args = DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() };
+    if let Some(schema) = schema {
+        Box::pin(schema::load(schema, &args, global)).await?;
+    }
     deploy_and_check(&args, is_detected, None, global).await?;
     note_unused_databases(global).await
 }
@@ -88,11 +93,15 @@ pub(super) async fn note_missing_variables(
     variables::complete(&mut env::Variables::new(), &stored, required, false).await
 }
 
-/// Returns the variables that the app needs besides.
-async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<Vec<RequiredVariable>> {
-    let draft = Draft::detect(&args.init, global).await?;
+/// Returns the variables that the app needs besides, and the schema for a new app's database.
+async fn write_manifest(
+    args: &LaunchArgs,
+    global: &Global,
+) -> Outcome<(Vec<RequiredVariable>, Option<Schema>)> {
+    let mut draft = Draft::detect(&args.init, global).await?;
     draft.require_detected()?;
-    match draft.taken_name(&api(global)?).await? {
+    let taken = draft.taken_name(&api(global)?).await?;
+    match &taken {
         Some(app) if args.init.app.is_none() => {
             return Err(Failure::failed(format!(
                 "the app `{app}` exists already, and this project would replace it"
@@ -113,5 +122,6 @@ async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<Vec<Requi
         }
     }
     let required = draft.required_variables();
-    draft.save(&chosen, global).await.map(|_| required)
+    let schema = draft.schema.take_if(|_| taken.is_none());
+    draft.save(&chosen, global).await.map(|_| (required, schema))
 }

@@ -38,22 +38,8 @@ pub(super) async fn run(args: DbImportArgs, global: &Global) -> Outcome {
         true => None,
         false => Some(back_up(&remote).await.map_err(|failure| unchanged(&remote, failure))?),
     };
-    let staged = format!("atoll_import_{:016x}", rand::random::<u64>());
     out::note(&format!("loading {name} beside the present data"));
-    let loaded = tokio::select! {
-        loaded = stage(&remote, &staged, dump, &name) => loaded,
-        _ = terminal::ending_signal() => Err(Failure::failed("the import was interrupted")),
-    };
-    let content = match loaded.map_err(|failure| unchanged(&remote, failure)) {
-        Ok(()) => commit(&remote, &staged, backup.as_deref()).await,
-        Err(failure) => Err(failure),
-    };
-    if content.is_err()
-        && remote.run(("clean-up", remote.scripts().discard), &[&staged], None, ignore).await.is_err()
-    {
-        out::note(&format!("warning: the partial copy {staged} may take space until the next import"));
-    }
-    let (count, unit) = content?;
+    let (count, unit) = replace(&remote, dump, &name, backup.as_deref()).await?;
     match global.output {
         Format::Json => out::json(&json!({ format!("{unit}s"): count, "backup": backup })),
         Format::Table => {
@@ -67,6 +53,46 @@ pub(super) async fn run(args: DbImportArgs, global: &Global) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Runs SQL in an empty database, all or nothing. Returns the number of its tables; `None` if it was not empty.
+pub(in crate::commands) async fn initialize(
+    of: &str,
+    name: &str,
+    sql: String,
+    global: &Global,
+) -> Outcome<Option<u64>> {
+    let remote = RemoteDatabase::find_single(of, global).await?;
+    if output_of(&remote, ("count of its tables", remote.scripts().count), &[]).await?.0.trim() != "0" {
+        return Ok(None);
+    }
+    let dump =
+        Dump::open(Box::new(io::Cursor::new(sql)), remote.database).map_err(|error| refusal(name, &error))?;
+    Ok(Some(replace(&remote, dump, name, None).await?.0))
+}
+
+/// Returns the number of tables or keys, and that noun.
+async fn replace(
+    remote: &RemoteDatabase,
+    dump: Dump,
+    name: &str,
+    backup: Option<&str>,
+) -> Outcome<(u64, String)> {
+    let staged = format!("atoll_import_{:016x}", rand::random::<u64>());
+    let loaded = tokio::select! {
+        loaded = stage(remote, &staged, dump, name) => loaded,
+        _ = terminal::ending_signal() => Err(Failure::failed("the import was interrupted")),
+    };
+    let content = match loaded.map_err(|failure| unchanged(remote, failure)) {
+        Ok(()) => commit(remote, &staged, backup).await,
+        Err(failure) => Err(failure),
+    };
+    if content.is_err()
+        && remote.run(("clean-up", remote.scripts().discard), &[&staged], None, ignore).await.is_err()
+    {
+        out::note(&format!("warning: the partial copy {staged} may take space until the next import"));
+    }
+    content
 }
 
 /// Returns the source's name for messages, and its content.
@@ -181,21 +207,31 @@ async fn stage(remote: &RemoteDatabase, staged: &str, dump: Dump, name: &str) ->
 
 /// Returns the number of tables or keys, and that noun.
 async fn commit(remote: &RemoteDatabase, staged: &str, backup: Option<&str>) -> Outcome<(u64, String)> {
-    let mut output = String::new();
-    let collect = |chunk: &[u8]| {
-        output.extend(String::from_utf8_lossy(chunk).chars().take(100_usize.saturating_sub(output.len())));
-        Ok(())
-    };
-    let result =
-        remote.run(("exchange of the data", remote.scripts().commit), &[staged], None, collect).await;
+    let result = output_of(remote, ("exchange of the data", remote.scripts().commit), &[staged]).await;
     let way_back = backup.map(|id| format!("; `atoll backups restore {id:.8}` brings the former data back"));
     let advice = format!("`atoll connect {remote}` shows which data it has{}", way_back.unwrap_or_default());
-    result.map_err(|failure| failure.fix(&advice))?.iter().for_each(|line| out::note(line));
+    let (output, messages) = result.map_err(|failure| failure.fix(&advice))?;
+    messages.iter().for_each(|line| out::note(line));
     let content = output
         .trim()
         .split_once(' ')
         .and_then(|(count, unit)| Some((count.parse().ok()?, out::harmless(unit))));
     content.ok_or_else(|| Failure::failed("the exchange of the data has not reported its result").fix(advice))
+}
+
+/// Runs a script, and returns the beginning of its output, and its messages.
+async fn output_of(
+    remote: &RemoteDatabase,
+    script: (&str, &str),
+    arguments: &[&str],
+) -> Outcome<(String, Vec<String>)> {
+    let mut output = String::new();
+    let collect = |chunk: &[u8]| {
+        output.extend(String::from_utf8_lossy(chunk).chars().take(100_usize.saturating_sub(output.len())));
+        Ok(())
+    };
+    let messages = remote.run(script, arguments, None, collect).await?;
+    Ok((output, messages))
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it stands for a writer")]

@@ -7,7 +7,7 @@ use crate::commands::import::{self, Source};
 use crate::commands::scaffold::{LocalRepository, app_of, exists, regions, write};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
-use atoll_detect::{self as detect, ContainerEngine, Project};
+use atoll_detect::{self as detect, ContainerEngine, Project, Schema};
 use atoll_import::Import;
 use atoll_model::{AppName, RegionName};
 use serde_json::{Value, json};
@@ -30,6 +30,8 @@ pub(in crate::commands) struct Draft {
     project: Project,
     /// Another platform's file, which can be imported.
     source: Option<Source>,
+    /// The SQL for the app's database. Unless the caller takes it, a warning says that it is not loaded.
+    pub(in crate::commands) schema: Option<Schema>,
     /// If not, the project is a placeholder.
     pub(in crate::commands) is_detected: bool,
 }
@@ -60,8 +62,22 @@ impl Draft {
         let found = detect::detect(&LocalRepository(&folder), engine).ok();
         let is_detected = found.is_some();
         let project = found.unwrap_or_else(Project::placeholder);
-        let mut draft =
-            Self { args: args.clone(), folder, named, regions, engine, project, source: None, is_detected };
+        let has_migrations =
+            project.services.iter().any(|service| !service.program.release_command.is_empty());
+        let has_tables = project.databases().iter().any(|database| *database != detect::Database::Redis);
+        let schema =
+            (has_tables && !has_migrations).then(|| Schema::detect(&LocalRepository(&folder))).flatten();
+        let mut draft = Self {
+            args: args.clone(),
+            folder,
+            named,
+            regions,
+            engine,
+            project,
+            source: None,
+            schema,
+            is_detected,
+        };
         draft.source = draft.importable_source();
         draft.is_detected |= draft.source.is_some();
         Ok(draft)
@@ -269,6 +285,7 @@ impl Draft {
             let file = compose.display();
             notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
         }
+        notes.extend(self.schema.as_ref().map(schema_warning));
         if self.folder.join(".env").is_file() {
             let what = "note: .env is not uploaded, unless it is committed and the app has a build: `atoll env import .env` or `launch --env-file .env` sets its values; the build needs them under `build.args`";
             notes.push(what.to_owned());
@@ -282,6 +299,13 @@ impl Draft {
         }));
         notes
     }
+}
+
+pub(in crate::commands) fn schema_warning(schema: &Schema) -> String {
+    out::harmless(&format!(
+        "warning: the tables in {} are not created: once the database runs, load them as with `atoll connect db < FILE`",
+        schema.paths.join(", ")
+    ))
 }
 
 /// The name of an SQLite file in the folder.

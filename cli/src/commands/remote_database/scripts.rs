@@ -20,6 +20,8 @@ pub(in crate::commands) struct Scripts {
     /// Prints what the database has afterwards.
     pub commit: &'static str,
     pub discard: &'static str,
+    /// Prints the number of tables or keys.
+    pub count: &'static str,
 }
 
 impl Scripts {
@@ -104,6 +106,7 @@ admin -c "DROP DATABASE $1_replaced" || echo "warning: the former data is still 
 echo "$tables table""#,
     discard: r#"
 admin -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '$1'" -c "DROP DATABASE IF EXISTS $1" -c CHECKPOINT"#,
+    count: r#"admin -d "$PGDATABASE" -c "SELECT count(*) FROM pg_stat_user_tables""#,
 };
 
 const MYSQL: Scripts = Scripts {
@@ -169,6 +172,7 @@ echo "$tables table""#,
     discard: r#"
 each "'KILL ', id, ';'" "processlist WHERE db = '$1'" | sql --force 2>/dev/null || true
 sql -e "DROP DATABASE IF EXISTS $1; DROP DATABASE IF EXISTS $1_replaced""#,
+    count: r#"each "COUNT(*)" "tables WHERE table_schema = '$db'""#,
 };
 
 const REDIS: Scripts = Scripts {
@@ -216,4 +220,5 @@ while has persistence 'aof_rewrite_\(in_progress\|scheduled\):1'; do pause; done
 has persistence aof_last_bgrewrite_status:ok || { echo "the database has the snapshot's keys, and can't write them to its disk" >&2; exit 1; }
 echo "$(($keys 0)) key""#,
     discard: r#"rm -rf "$folder""#,
+    count: "live dbsize",
 };

@@ -1,6 +1,7 @@
 //! Databases of `atoll add`, with the real PostgreSQL, Redis, MySQL and MariaDB.
 
 mod dumps;
+mod launched;
 mod point_in_time;
 mod shop;
 mod upgrades;
