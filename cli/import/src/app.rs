@@ -207,6 +207,8 @@ pub(crate) struct Service {
     pub(crate) sleep_after_ms: Option<u64>,
     pub(crate) limits: Option<Limits>,
     pub(crate) volumes: Vec<Volume>,
+    /// `backup.before`, in the manifest's syntax. It is left out if the service ends up without a volume of its own.
+    pub(crate) before_backup: Vec<String>,
     /// Whether it has state that a second region would not share.
     pub(crate) has_one_region: bool,
     /// Makes it a cron job.

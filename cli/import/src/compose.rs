@@ -18,6 +18,7 @@ mod merge;
 mod order;
 mod ports;
 mod project;
+mod redis_backup;
 mod release;
 mod resources;
 mod restart;
@@ -167,6 +168,7 @@ fn read_project(
             notes.lost(draft.service.line, &draft.key, what);
         }
         commands::finish(draft, &project.variables.secrets, notes);
+        redis_backup::settle(draft);
     }
     order::keep_dependencies(&mut drafts);
     let start_first = order::start_first(&drafts, notes);

@@ -152,6 +152,9 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if let Some(strategy) = service.strategy {
         let _ = writeln!(text, "release = {{ strategy = \"{strategy}\" }}");
     }
+    if !service.before_backup.is_empty() && service.volumes.iter().any(|volume| volume.owner.is_none()) {
+        let _ = writeln!(text, "backup = {{ before = {} }}", list(&service.before_backup));
+    }
     text += &instances(service, app, options.regions, common);
     if !service.env.is_empty() {
         let _ = write!(text, "\n[{table}.env]\n");

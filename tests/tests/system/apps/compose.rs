@@ -244,6 +244,10 @@ fn databases_get_their_passwords_and_their_migration() {
     assert_eq!(sh("stores/db", "psql -U postgres -Atc 'select count(*) from migrated'"), "0\n");
     let answers = sh("stores/redis", "redis-cli ping; redis-cli -a from-dotenv ping");
     assert!(answers.starts_with("NOAUTH") && answers.ends_with("PONG\n"), "{answers}");
+    sh("stores/redis", "redis-cli -a from-dotenv set note backed-up");
+    let backup = platform.atoll().run(&["backups", "create", "stores/redis"]).expect_code(0);
+    assert!(!backup.stderr.contains("warning"), "{backup:?}");
+    assert_eq!(sh("stores/redis", "grep -c backed-up /data/dump.rdb"), "1\n");
     let planned =
         platform.atoll().run_in(&folder, &["plan", "-f", "compose.yaml", "--exit-code"]).expect_code(0);
     assert!(planned.stderr.contains("can't compare secrets"), "{planned:?}");

@@ -45,6 +45,25 @@ fn a_database_keeps_the_volume_of_its_image() {
 }
 
 #[test]
+fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
+    for (settings, expected) in [
+        ("image: redis", Some("-p 6379")),
+        ("image: valkey/valkey, command: --save 60 1 --port 7000", Some("-p 7000")),
+        ("image: redis, command: --requirepass spelled-out", Some("REDISCLI_AUTH=\"$$SECRET_")),
+        ("image: redis, command: --appendonly yes", None),
+        ("image: redis, command: [redis-server, --save, '']", None),
+        ("image: redis, command: redis-server /etc/redis.conf", None),
+        ("image: redis, tmpfs: /data", None),
+        ("image: 'postgres:17'", None),
+    ] {
+        let (manifest, _) = deployed(&format!("services: {{ db: {{ {settings} }} }}"), &[]);
+        let script = service(&manifest, "db").backup.before.last();
+        assert_eq!(script.is_some(), expected.is_some(), "{settings}");
+        assert!(script.zip(expected).is_none_or(|(script, part)| script.contains(part)), "{script:?}");
+    }
+}
+
+#[test]
 fn a_database_s_volume_follows_its_command() {
     for (image, command) in
         [("mariadb", "mariadbd --datadir=/d"), ("mongo", "--dbpath /d"), ("postgres:17", "-D /d/")]
