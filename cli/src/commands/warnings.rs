@@ -123,7 +123,7 @@ pub(super) async fn note_overlap(api: &Api, new: &JobView) {
 /// Warns that a job does not work on its service's data.
 pub(super) async fn note_temporary_volumes(api: &Api, JobView { app, service, .. }: &JobView) {
     let detail = api.get(&format!("/v1/apps/{}", encode(app))).await.unwrap_or_default();
-    if detail["spec"][service]["spec"]["volumes"].get(0).is_some() {
+    if ["volumes", "shared_volumes"].iter().any(|key| detail["spec"][service]["spec"][key].get(0).is_some()) {
         note_warnings(&[format!(
             "a job gets empty volumes, which end with it; `atoll exec {app}/{service}` works on the service's own"
         )]);

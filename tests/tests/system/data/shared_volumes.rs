@@ -86,6 +86,8 @@ fn it_follows_a_resize_a_move_and_a_restore() {
     platform.restart("cdg1-host", Signal::KILL);
     expect_log("cdg,");
     assert_eq!(platform.atoll().run(&["exec", "album/web", "--", "uname", "-n"]).stdout, "web\n");
+    let job = platform.atoll().run(&["run", "album/web", "--", "true"]);
+    assert!(job.stderr.contains("a job gets empty volumes"), "{job:?}");
 
     platform
         .deploy(&platform.manifest("album", &MANIFEST.replace("\"data\" }", "\"data\", size = \"20MiB\" }")));
