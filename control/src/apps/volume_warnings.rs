@@ -261,12 +261,22 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
 /// Describes the volumes of a set that the next specification lacks.
 fn dropped_volumes(set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
     let dropped = set.names.iter().filter(|name| next.volumes.iter().all(|volume| volume.name != **name));
+    let owner = next.shared_volumes.iter().find(|shared| dropped.clone().any(|name| *name == shared.name));
+    let service = &set.cluster.service;
+    let advice = match owner {
+        Some(shared) => format!(
+            "it now mounts the volume of `{}`, so to keep the data, let `{service}` have the volume, and mount it in the \
+             others with `from = \"{service}\"`",
+            shared.from
+        ),
+        None => "a volume with another name starts empty, so keep its `name` in the manifest to keep the data, or its \
+                 entry in a Compose file's `volumes` as it was"
+            .to_owned(),
+    };
     let dropped = Vec::from_iter(dropped.map(|name| format!("`{name}`")));
     (!dropped.is_empty()).then(|| {
         format!(
-            "`{}` no longer gets the data of its {} {}, which stays in {} on {}; a volume with another name starts \
-             empty, so keep its `name` in the manifest to keep the data",
-            set.cluster.service,
+            "`{service}` no longer gets the data of its {} {}, which stays in {} on {}; {advice}",
             if dropped.len() == 1 { "volume" } else { "volumes" },
             dropped.join(" and "),
             set.id,
