@@ -64,7 +64,7 @@ pub(crate) enum CheckError {
     Connect(u16, io::Error),
     /// The program in the container has no listener that the host can see.
     #[error(
-        "nothing listens on port {0} of the container: let its program listen on $PORT, or name its port with `port`"
+        "nothing listens on port {0} of the container yet; if its program uses another, pass it $PORT, or set `port`"
     )]
     InContainer(u16),
     /// The kernel completes handshakes, but the program does not take the connections.
