@@ -1,7 +1,6 @@
 <script lang="ts">
   import { poll } from "../api/live.svelte";
   import type { AppStatus, UndeployedApp } from "../api/types";
-  import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
   import { route } from "../shell/route.svelte";
   import Badge from "../ui/Badge.svelte";
@@ -18,7 +17,7 @@
   const rights = useRights();
   const tabs = $derived(tabsOf(app, rights));
   const sections = $derived(
-    [...groupBy(tabs, ({ section }) => section)].map(([label, tabs]) => ({ label, tabs, href: tabs[0]!.href })),
+    [...Map.groupBy(tabs, ({ section }) => section)].map(([label, tabs]) => ({ label, tabs, href: tabs[0]!.href })),
   );
   const tab = $derived(tabs.find(({ href }) => href === `#${route.path}`));
   const section = $derived(sections.find(({ label }) => label === tab?.section));

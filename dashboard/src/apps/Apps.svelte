@@ -1,7 +1,6 @@
 <script lang="ts">
   import { poll } from "../api/live.svelte";
   import type { AppSummary, ServiceView, TrafficView } from "../api/types";
-  import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
   import NewApp from "../sources/NewApp.svelte";
   import { plural } from "../text/format";
@@ -18,10 +17,12 @@
   const listed = poll<AppSummary[]>(() => (rights.allApps ? "/v1/apps" : undefined), 5000);
   const services = poll<ServiceView[]>(() => (rights.allApps ? "/v1/services" : undefined), 5000);
   const servicesByApp = $derived(
-    services.data && !services.error ? groupBy(services.data, ({ app }) => app) : undefined,
+    services.data && !services.error ? Map.groupBy(services.data, ({ app }) => app) : undefined,
   );
   const traffic = poll<TrafficView>(() => (rights.allApps ? "/v1/traffic" : undefined), 2000);
-  const publicCalls = $derived(groupBy(traffic.data?.graph.filter((call) => !call.caller) ?? [], (call) => call.app));
+  const publicCalls = $derived(
+    Map.groupBy(traffic.data?.graph.filter((call) => !call.caller) ?? [], (call) => call.app),
+  );
   let search = $state("");
 </script>
 

@@ -1,6 +1,6 @@
 // Lays the service graph out in columns, callers to the left. Rates play no part, so nothing moves when they change.
 
-import { groupBy, sum } from "../lists";
+import { sum } from "../lists";
 import { type Call, callKey, INTERNET, source, target } from "./calls";
 
 /** In pixels. */
@@ -47,7 +47,7 @@ export function layOut(unsorted: Call[], spacing: Spacing) {
 
 /** The longest chain of callers before each service, without the calls that close a cycle. */
 function columnsOf(calls: Call[]): Map<string, number> {
-  const outgoing = groupBy(calls, source);
+  const outgoing = Map.groupBy(calls, source);
   const seen = new Set<string>();
   const order: string[] = [];
   const visit = (name: string) => {
@@ -69,7 +69,7 @@ function columnsOf(calls: Call[]): Map<string, number> {
 /** Sorts each column by where its callers are, so that few lines cross. Returns the height. */
 function arrange(slots: Slot[], { rowHeight }: Spacing): number {
   const columns = [
-    ...groupBy(
+    ...Map.groupBy(
       slots.toSorted((a, b) => a.column - b.column),
       (slot) => slot.column,
     ).values(),

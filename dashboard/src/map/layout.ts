@@ -1,7 +1,6 @@
 // Places sites, labels and flows on a map of a given size in pixels.
 
 import type { Flow, MapSite } from "../api/types";
-import { groupBy } from "../lists";
 import { busiest, combine } from "../traffic/rates";
 import { projection, WORLD } from "./projection";
 
@@ -28,7 +27,7 @@ export function layOut(sites: MapSite[], flows: Flow[], width: number, height: n
     );
     placed.push({ ...site, ...at, labelled });
   }
-  const bySite = groupBy(flows, (flow) => flow.site);
+  const bySite = Map.groupBy(flows, (flow) => flow.site);
   const markers = placed.map((site) => ({ ...site, rates: combine(bySite.get(site.site) ?? []) }));
   const arcs = flows.flatMap((flow) => {
     const from = placed.find(({ site }) => site === flow.site);

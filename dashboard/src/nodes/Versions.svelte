@@ -1,6 +1,5 @@
 <script lang="ts">
   import type { NodeView } from "../api/types";
-  import { groupBy } from "../lists";
   import Bar from "../ui/Bar.svelte";
   import Card from "../ui/Card.svelte";
   import Notice from "../ui/Notice.svelte";
@@ -8,7 +7,7 @@
   let { nodes }: { nodes: NodeView[] } = $props();
 
   const versions = $derived(
-    [...groupBy(nodes, (node) => node.software_version)].sort(([a], [b]) =>
+    [...Map.groupBy(nodes, (node) => node.software_version)].sort(([a], [b]) =>
       b.localeCompare(a, "en", { numeric: true }),
     ),
   );

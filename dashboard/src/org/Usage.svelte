@@ -2,7 +2,7 @@
   import { withQuery } from "../api/client";
   import { poll } from "../api/live.svelte";
   import type { UsageView } from "../api/types";
-  import { groupBy, sum } from "../lists";
+  import { sum } from "../lists";
   import { route } from "../shell/route.svelte";
   import { bytes, count, decimal } from "../text/format";
   import Card from "../ui/Card.svelte";
@@ -45,7 +45,7 @@
     </div>{/snippet}
   <Loaded {resource}>
     {#snippet children(usage)}
-      {const groups = $derived([...groupBy(usage, ({ day, app }) => (byDay ? day : app))])}
+      {const groups = $derived([...Map.groupBy(usage, ({ day, app }) => (byDay ? day : app))])}
       <Table
         label="Usage"
         columns={[byDay ? "Day" : "App", ...numeric(...FIGURES.map(([title]) => title))]}
