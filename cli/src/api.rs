@@ -263,7 +263,9 @@ impl Api {
             builder = builder.header(header::AUTHORIZATION, format!("Bearer {}", token.trim()));
         }
         if let Some(source) = &self.source {
-            builder = builder.header(DeploySource::HEADER, serde_json::json!(source.shortened()).to_string());
+            // As bytes, because authors and messages have more than ASCII.
+            let source = serde_json::json!(source.shortened()).to_string().into_bytes();
+            builder = builder.header(DeploySource::HEADER, source);
         }
         if let Some(key) = key {
             builder = builder.header("idempotency-key", key);

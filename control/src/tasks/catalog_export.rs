@@ -231,8 +231,8 @@ fn entries(list: &Value) -> Result<&[Value], String> {
 
 /// Makes a field with a secret.
 fn secret(name: &'static str, value: &str) -> Result<HeaderMap, String> {
-    let mut value =
-        HeaderValue::from_str(value).map_err(|_| "the token has characters that no field can have")?;
+    let mut value = HeaderValue::from_bytes(value.as_bytes())
+        .map_err(|_| "the token has characters that no field can have")?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(http::HeaderName::from_static(name), value)]))
 }

@@ -17,7 +17,6 @@ use atoll_model::external::ExternalEndpointUrl;
 use atoll_routing::backoff::Backoff;
 use atoll_routing::guard::SsrfGuard;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -238,7 +237,7 @@ async fn follow_once(
     values: &SecretValues,
     access: &CatalogContext,
     report: &(impl Fn(CatalogListing) + Sync),
-) -> Result<Infallible, WatchEnd> {
+) -> Result<!, WatchEnd> {
     let server = Server::new(catalog, values, access)?;
     match &catalog.lists {
         CatalogQuery::Kubernetes { namespace, selector, port } => {

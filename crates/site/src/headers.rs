@@ -114,5 +114,19 @@ fn parse_field(line: &str) -> Result<(HeaderName, Option<HeaderValue>), &'static
     if name == "basic-auth" {
         return Err("this would publish the password; `[[host.auth]]` in the manifest protects a site");
     }
-    Ok((name, value.map(HeaderValue::from_str).transpose().map_err(|_| "the value has a control character")?))
+    // As bytes, because a value may have more than ASCII.
+    let value = value.map(|value| HeaderValue::from_bytes(value.as_bytes()));
+    Ok((name, value.transpose().map_err(|_| "the value has a control character")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_may_have_more_than_ascii() {
+        let (_, value) = parse_field("Content-Disposition: inline; filename=é.pdf").unwrap();
+        assert_eq!(value.unwrap().as_bytes(), "inline; filename=é.pdf".as_bytes());
+        assert_eq!(parse_field("X-A: a\u{1}b"), Err("the value has a control character"));
+    }
 }

@@ -52,7 +52,7 @@ pub(crate) fn write(headers: &mut HeaderMap, name: &HeaderName, tags: &[Box<str>
     if tags.is_empty() {
         return;
     }
-    if let Ok(value) = HeaderValue::try_from(tags.join(" ")) {
+    if let Ok(value) = HeaderValue::try_from(tags.join(" ").into_bytes()) {
         headers.insert(name, value);
     }
 }
@@ -80,6 +80,8 @@ mod tests {
         let mut from_edge = HeaderMap::new();
         write(&mut from_edge, &CACHE_TAG, &tags);
         assert_eq!(take(&mut from_edge, Some(&own), true).join("|"), "e|f", "as another edge tells them");
+        write(&mut from_edge, &CACHE_TAG, &["café".into()]);
+        assert_eq!(take(&mut from_edge, None, true).join("|"), "café");
         let mut many = HeaderMap::new();
         many.insert(CACHE_TAG, "t ".repeat(TAGS_MAX).parse().unwrap());
         assert!(are_few(&many, None, false));

@@ -27,7 +27,7 @@ use atoll_proxy::Body;
 use atoll_proxy::http::headers;
 use atoll_routing::hosts::normalize_host;
 use atoll_routing::sample::SampleRequest;
-use http::header::{ETAG, HeaderMap, HeaderName, HeaderValue};
+use http::header::{ETAG, HeaderMap, HeaderName};
 use http::{Method, Request, Uri};
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -150,7 +150,7 @@ fn resolve_request(
 fn as_forwarded(fields: &[(String, String)]) -> HeaderMap {
     let mut map = HeaderMap::new();
     for (name, value) in fields {
-        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_str(value)) {
+        if let (Ok(name), Some(value)) = (name.parse::<HeaderName>(), headers::text_value(value)) {
             // No request may have more fields than a map can hold.
             let _full = map.try_append(name, value).is_err();
         }

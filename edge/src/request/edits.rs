@@ -32,7 +32,7 @@ impl FieldEdits {
     fn of(changes: &HeaderChanges, fill: impl Fn(&Template) -> String) -> Self {
         let filled = |(name, template): (&String, &Template)| {
             // A name was checked; a value that no field may have is left out.
-            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(fill(template)).ok()?))
+            Some((HeaderName::try_from(name).ok()?, headers::text_value(&fill(template))?))
         };
         Self {
             remove: changes.remove.iter().filter_map(|name| HeaderName::try_from(name).ok()).collect(),
@@ -169,7 +169,7 @@ impl ReverseRewrite {
 
     fn apply(&self, fields: &mut HeaderMap) {
         let location = fields.get(LOCATION).and_then(|value| self.location(value.to_str().ok()?));
-        if let Some(location) = location.and_then(|location| HeaderValue::try_from(location).ok()) {
+        if let Some(location) = location.as_deref().and_then(headers::text_value) {
             fields.insert(LOCATION, location);
         }
         let cookies: Vec<HeaderValue> =
@@ -234,7 +234,7 @@ impl ReverseRewrite {
                     .any(|known| name.eq_ignore_ascii_case(known))
             };
             let same: String = attributes().filter(identifies).flat_map(|part| ["; ", part]).collect();
-            let removal = HeaderValue::try_from(format!("{name}=; Path={prefix}; Max-Age=0{same}")).ok();
+            let removal = headers::text_value(&format!("{name}=; Path={prefix}; Max-Age=0{same}"));
             removal.filter(|_| has_it || self.is_bare)
         };
         removal().into_iter().chain([restored])
@@ -265,7 +265,7 @@ impl ReverseRewrite {
             .map(|part| attribute(part).unwrap_or_else(|| part.to_owned()))
             .filter(|part| !part.is_empty());
         let restored: Vec<String> = std::iter::once(first).chain(rest).collect();
-        HeaderValue::try_from(restored.join(";")).unwrap_or_else(|_| cookie.clone())
+        headers::text_value(&restored.join(";")).unwrap_or_else(|| cookie.clone())
     }
 }
 
@@ -364,9 +364,8 @@ fn with_cors(
         ];
         fields.remove.extend(OWN);
         let set = cors_fields(cors, facts, None).into_iter();
-        let set = set.filter_map(|(name, value)| {
-            Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
-        });
+        let set = set
+            .filter_map(|(name, value)| Some((HeaderName::from_static(name), headers::text_value(&value)?)));
         fields.set.extend(set);
     }
     ResponseEdits {

@@ -5,6 +5,7 @@ use atoll_cache::encoding::accepted::AcceptedCodings;
 use atoll_cache::rfc9111::app_rules;
 use atoll_model::{CacheRule, Reason};
 use atoll_proxy::http::answer::LocalReply;
+use atoll_proxy::http::headers::text_value;
 use atoll_proxy::{Body, WrittenTarget};
 use atoll_routing::path::normalize;
 use http::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
@@ -36,7 +37,7 @@ pub(super) fn normalize_path(request: &mut Request<Body>) -> Result<(), LocalRep
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         let changed = Uri::try_from(format!("{}{query}", normal.as_str()))
             .map_err(|_| edge_reply(Reason::AmbiguousPath))?;
-        let written = HeaderValue::from_str(uri.path()).ok().filter(|_| normal.has_same_segments());
+        let written = text_value(uri.path()).filter(|_| normal.has_same_segments());
         *request.uri_mut() = changed;
         if let Some(written) = written {
             request.extensions_mut().insert(WrittenPath(written));

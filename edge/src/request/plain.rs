@@ -8,6 +8,7 @@ use crate::state::{EdgeState, Worker};
 use atoll_model::Reason;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::exchange::Handler;
+use atoll_proxy::http::headers::text_value;
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::{HostMatch, normalize_host};
 use http::header::{self, HeaderValue};
@@ -69,5 +70,8 @@ pub(crate) fn to_https(shared: &EdgeState, host: &str, exchange: &Exchange) -> O
     let target = exchange.request.uri().path_and_query().map_or("/", |target| target.as_str());
     let target = if target.starts_with('/') { target } else { "/" };
     let redirect = Response::builder().status(StatusCode::PERMANENT_REDIRECT);
-    redirect.header(header::LOCATION, format!("https://{host}{port}{target}")).body(Body::empty()).ok()
+    redirect
+        .header(header::LOCATION, text_value(&format!("https://{host}{port}{target}"))?)
+        .body(Body::empty())
+        .ok()
 }

@@ -2,6 +2,7 @@
 
 use super::server_config;
 use atoll_identity::crypto_provider;
+use atoll_proxy::http::headers::text_value;
 use atoll_wire::record;
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
@@ -114,7 +115,7 @@ fn described(certificate: &[u8], subject: Option<&str>) -> Vec<(HeaderName, Head
         (CLIENT_CERT, format!(":{}:", BASE64.encode(certificate))),
         (FORWARDED_CLIENT_CERT, format!("Hash={hash};Subject=\"{quoted}\"")),
     ];
-    fields.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?))).collect()
+    fields.into_iter().filter_map(|(name, value)| Some((name, text_value(&value)?))).collect()
 }
 
 /// Writes a distinguished name as text (RFC 4514): the last part first, and characters that have a meaning escaped.

@@ -6,7 +6,6 @@ use crate::external::fault::{Fault, FaultKind};
 use http::HeaderMap;
 use serde::Deserialize;
 use serde_json::Value;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// How long the server may hold a query that has no news. It adds up to a sixteenth.
@@ -124,7 +123,7 @@ pub(super) async fn follow(
     service: &str,
     tag: &str,
     report: &(impl Fn(CatalogListing) + Sync),
-) -> Result<Infallible, WatchEnd> {
+) -> Result<!, WatchEnd> {
     let fields = match &server.secret {
         Secret::Text(token) => field("x-consul-token", token)?,
         _ => HeaderMap::new(),

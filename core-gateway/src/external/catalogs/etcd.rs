@@ -10,7 +10,6 @@ use data_encoding::BASE64;
 use http::{HeaderMap, HeaderValue, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -114,7 +113,7 @@ pub(super) async fn follow(
     prefix: &str,
     user: &str,
     report: &(impl Fn(CatalogListing) + Sync),
-) -> Result<Infallible, WatchEnd> {
+) -> Result<!, WatchEnd> {
     loop {
         // A token lives for five minutes without use, so each round has its own.
         let (mut fields, token) = match &server.secret {

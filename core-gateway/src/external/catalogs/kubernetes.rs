@@ -9,7 +9,6 @@ use super::server::{Server, escaped, lines, next};
 use super::{CatalogListing, WatchEnd};
 use serde::Deserialize;
 use serde_json::Value;
-use std::convert::Infallible;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -56,7 +55,7 @@ pub(super) async fn follow(
     server: &Server,
     query: Query<'_>,
     report: &(impl Fn(CatalogListing) + Sync),
-) -> Result<Infallible, WatchEnd> {
+) -> Result<!, WatchEnd> {
     let path = format!(
         "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices?labelSelector={}",
         escaped(query.namespace),

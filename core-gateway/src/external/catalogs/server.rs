@@ -189,8 +189,8 @@ fn client(access: &CatalogContext, tls: Option<ClientConfig>, is_own: bool) -> C
 
 /// Makes the only field of a request.
 pub(super) fn field(name: &'static str, value: &str) -> Result<HeaderMap, String> {
-    let mut value =
-        HeaderValue::from_str(value).map_err(|_| "the secret has characters that no field can have")?;
+    let mut value = HeaderValue::from_bytes(value.as_bytes())
+        .map_err(|_| "the secret has characters that no field can have")?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(http::HeaderName::from_static(name), value)]))
 }

@@ -122,9 +122,16 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Microseconds spent at each hop.
 pub const HOPS: HeaderName = HeaderName::from_static("atoll-hops");
 
+/// Makes a field's value of text that may come from a user. `HeaderValue`'s own conversions from text refuse all that is
+/// not ASCII, which HTTP allows (RFC 9110, section 5.5).
+#[must_use]
+pub fn text_value(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
+}
+
 /// Sets a field, unless the value contains bytes that no field may have.
 pub fn set(fields: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::try_from(value) {
+    if let Some(value) = text_value(value) {
         fields.insert(name, value);
     }
 }

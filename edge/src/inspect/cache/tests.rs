@@ -7,7 +7,7 @@ use atoll_proxy::Destination;
 use atoll_routing::hosts::{Route, VirtualHost};
 use atoll_wire::record;
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 
 const NOW_MS: u64 = 1_000_000;
 

@@ -9,6 +9,7 @@ use crate::state::views::Snapshot;
 use crate::state::{EdgeState, Worker};
 use atoll_model::Reason;
 use atoll_process::clock::unix_ms;
+use atoll_proxy::http::headers::text_value;
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::HostMatch;
 use http::{HeaderName, HeaderValue, Response};
@@ -43,8 +44,8 @@ impl Refusal {
     }
 
     /// Adds a field to the response, unless no field can have the value.
-    pub(crate) fn with(mut self: Box<Self>, name: HeaderName, value: impl TryInto<HeaderValue>) -> Box<Self> {
-        self.fields.extend(value.try_into().ok().map(|value| (name, value)));
+    pub(crate) fn with(mut self: Box<Self>, name: HeaderName, value: impl ToString) -> Box<Self> {
+        self.fields.extend(text_value(&value.to_string()).map(|value| (name, value)));
         self
     }
 

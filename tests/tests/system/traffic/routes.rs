@@ -221,7 +221,7 @@ fault = { abort = 418 }
 to = "web"
 set_request_headers = { X-Real-IP = "{client.ip}", x-edge = "{edge.region}/{edge.site}" }
 remove_request_headers = ["x-secret"]
-set_response_headers = { X-Frame-Options = "DENY", Strict-Transport-Security = "max-age=31536000" }
+set_response_headers = { X-Frame-Options = "DENY", Strict-Transport-Security = "max-age=31536000", X-By = "Zoë" }
 remove_response_headers = ["server"]
 errors = { 5xx = "sorry.html" }
 "#,
@@ -236,6 +236,7 @@ errors = { 5xx = "sorry.html" }
     );
     assert_eq!((answer.header("x-frame-options"), answer.header("server")), (Some("DENY"), None));
     assert_eq!(answer.header("strict-transport-security"), Some("max-age=31536000"));
+    assert_eq!(answer.header("x-by"), Some("Zoë"));
     let sorry = curl(platform, "/crash").run();
     assert_eq!((sorry.status, sorry.text().as_str()), (502, "<h1>Sorry</h1>"));
     assert_eq!(sorry.header("content-type"), Some("text/html; charset=utf-8"));
