@@ -17,7 +17,6 @@ pub(crate) mod watch;
 use std::process::ExitCode;
 
 /// Runs the command that the process's arguments name.
-#[must_use]
 pub fn run() -> ExitCode {
     #[cfg(feature = "node")]
     if let Some(ended) = atoll_process::run_helper_if_asked() {

@@ -11,7 +11,6 @@ use crate::direct::Accept;
 use crate::state::store::{CaReader, Leader};
 use crate::tasks::ca::CaKeys;
 use futures_util::future::OptionFuture;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,14 +30,14 @@ const INTERNAL_ERROR_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
 const FOLLOW_CA_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs `work` with each leader, for as long as that one leads.
-pub(crate) async fn with_each_leader<F: Future<Output = Infallible>>(
+pub(crate) async fn with_each_leader<F: Future<Output = !>>(
     mut leader: watch::Receiver<Option<Leader>>,
     work: impl Fn(&Leader) -> F,
-) -> Infallible {
+) -> ! {
     loop {
         let working = OptionFuture::from(leader.borrow_and_update().as_ref().map(&work));
         tokio::select! {
-            Some(never) = working => return never,
+            Some(never) = working => never,
             Ok(()) = leader.changed() => {}
             else => std::future::pending().await,
         }
@@ -51,7 +50,7 @@ pub(crate) async fn follow_ca(
     mut reader: CaReader,
     keys: &CaKeys,
     mut leader: watch::Receiver<Option<Leader>>,
-) -> Infallible {
+) -> ! {
     // By then it is known that the store is this platform's.
     let _has_ended = leader.wait_for(Option::is_some).await.is_err();
     loop {
@@ -111,7 +110,7 @@ pub(crate) async fn pass_on(
     mut leader: watch::Receiver<Option<Leader>>,
     place: fn(&Leader) -> SocketAddr,
     sends_alert: bool,
-) -> Infallible {
+) -> ! {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

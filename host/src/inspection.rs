@@ -83,7 +83,7 @@ pub(crate) fn mount(spec: &ServiceSpec, folder: &Path) -> Option<Mount> {
 }
 
 fn create(folder: &Path) -> io::Result<InspectionCa> {
-    let key = KeyPair::generate().map_err(io::Error::other)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     // It never expires: programs read their CAs once, and it ends with the instance.
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "Atoll egress inspection CA");

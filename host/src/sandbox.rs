@@ -124,7 +124,7 @@ impl SandboxSpec {
     /// What the deploy names below folders that are hidden.
     fn named(&self) -> Vec<PathBuf> {
         let is_hidden = |path: &&PathBuf| PRIVATE.iter().any(|place| path.starts_with(place));
-        let folder = Some(&self.working_dir).filter(|_| !self.has_bundle).filter(is_hidden);
+        let folder = (!self.has_bundle).then_some(&self.working_dir).filter(is_hidden);
         // What is in the folder comes with it. A folder above, such as `/`, brings nothing.
         let comes_with_it = self.has_bundle || folder.is_some();
         let program = self
@@ -370,7 +370,7 @@ impl Sandboxes {
 
     /// The node's own folders that an instance sees.
     fn seen(occupant: &SandboxSpec) -> Vec<PathBuf> {
-        let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle).cloned();
+        let bundle = occupant.has_bundle.then_some(&occupant.working_dir).cloned();
         let trust = Some(occupant.folder.join(crate::inspection::TRUST)).filter(|trust| trust.is_dir());
         occupant
             .volumes

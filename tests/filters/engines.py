@@ -46,8 +46,10 @@ suite.need("wasmtime", python=suite.ROOT / "target/wasmtime/bin/python")
 os.chdir(suite.ROOT)
 build_examples()
 subprocess.run(["cargo", "build", "--release", "-p", "atoll-wasm", "--example", "engine"], check=True)
-sdk = next(Path("target/filters/wasm32-unknown-unknown/release/deps").glob("libproxy_wasm-*.rlib"))
-options = f"--edition 2021 --target wasm32-unknown-unknown --crate-type cdylib -O -Clto -Cstrip=symbols -L {sdk.parent}"
+built = Path("target/filters/wasm32-unknown-unknown/release/build")
+sdk = next(built.glob("proxy-wasm/*/out/libproxy_wasm-*.rlib"))
+libraries = " ".join(f"-L {folder}" for folder in built.glob("*/*/out"))
+options = f"--edition 2024 --target wasm32-unknown-unknown --crate-type cdylib -O -Clto -Cstrip=symbols {libraries}"
 subprocess.run(["rustc", *options.split(), "--extern", f"proxy_wasm={sdk}", "-o", MODULE, "tests/filters/engines.rs"], check=True)
 for name, measure in ("wasmi", with_wasmi), ("wasmtime", with_wasmtime):
     compiling, running = map(statistics.median, zip(*(measure() for _ in range(5)), strict=True))

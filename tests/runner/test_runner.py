@@ -28,11 +28,14 @@ class RunnerTest(unittest.TestCase):
             executor.run(report.begin(resume=True), report)
             return report.summarize(), [report.results[job].status for job in jobs]
 
-    def test_only_a_whole_cache_of_dependencies_is_copied(self):
-        for part, is_whole in ("deps", False), ("build", False), (".fingerprint", True):
-            (self.folder / "cache/debug" / part / "serde").mkdir(parents=True)
-            subprocess.run([ROOT / "tests/copy-dependencies", "cache", "target"], cwd=self.folder, check=True)
-            self.assertEqual((self.folder / "target/debug/deps/serde").exists(), is_whole)
+    def test_only_third_party_crates_are_copied(self):
+        copy = [ROOT / "tests/copy-dependencies", "cache", "target"]
+        subprocess.run(copy, cwd=self.folder, check=True)
+        self.assertFalse((self.folder / "target").exists())
+        for package in "serde", "atoll-model":
+            (self.folder / "cache/debug/build" / package).mkdir(parents=True)
+        subprocess.run(copy, cwd=self.folder, check=True)
+        self.assertEqual([path.name for path in (self.folder / "target/debug/build").iterdir()], ["serde"])
 
     def test_a_job_that_did_not_run_does_not_pass(self):
         for job, status in [

@@ -21,7 +21,7 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Outcome {
     let regions = super::scaffold::regions(global).await;
     let from_manifest = folder::between(args.file.parent().unwrap_or_else(|| Path::new("")), &source.folder);
     // A build's paths are relative to the manifest, and Compose files have their own builds.
-    let project = Some(source.detect()).filter(|_| from_manifest == "." && source.format != Format::Compose);
+    let project = (from_manifest == "." && source.format != Format::Compose).then(|| source.detect());
     let needs_files =
         |project: &Project| project.at_root().is_some_and(|program| !program.generated.is_empty());
     if project.as_ref().is_some_and(needs_files) {

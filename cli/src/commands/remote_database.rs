@@ -151,7 +151,7 @@ fn shell(script: &str, name: &str, arguments: Vec<String>) -> Vec<String> {
 }
 
 /// Never returns: after a failure, the other direction finds out why.
-async fn send(mut sender: FrameSender, input: Option<Input>) -> std::convert::Infallible {
+async fn send(mut sender: FrameSender, input: Option<Input>) -> ! {
     let (mut input, mut is_open) = (input.unwrap_or_else(|| mpsc::channel(1).1), true);
     let mut ping = tokio::time::interval(FrameSender::PING_EVERY);
     let mut pending = Bytes::new();
@@ -168,7 +168,7 @@ async fn send(mut sender: FrameSender, input: Option<Input>) -> std::convert::In
             length => sender.send(&Frame::Data(Channel::Input, pending.split_to(length))).await,
         };
         if sent.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

@@ -124,7 +124,7 @@ fn write_files(
     });
     let (http, https) = ports.ok_or_else(|| Failure::failed("no edge"))?;
     let wrong = |error: rcgen::Error| Failure::failed(format!("no certificate for the CA: {error}"));
-    let key = KeyPair::generate().map_err(wrong)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(wrong)?;
     let params = CertificateParams::new([NAME.to_owned()]).map_err(wrong)?;
     let (certificate, private) = (folder.join("directory.pem"), folder.join("directory.key"));
     write(&certificate, params.self_signed(&key).map_err(wrong)?.pem().as_bytes(), 0o644)?;

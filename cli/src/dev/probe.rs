@@ -17,7 +17,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -165,9 +164,7 @@ pub(crate) async fn serve(listen: SocketAddr) -> Outcome {
         tokio::spawn(async move {
             let _permit = permit;
             let answer = service_fn(|_request| async {
-                Ok::<_, Infallible>(http::Response::new(Full::new(bytes::Bytes::from_static(
-                    ANSWER.as_bytes(),
-                ))))
+                Ok::<_, !>(http::Response::new(Full::new(bytes::Bytes::from_static(ANSWER.as_bytes()))))
             });
             let served = hyper::server::conn::http1::Builder::new();
             // A client that disconnects is not an error.

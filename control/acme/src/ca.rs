@@ -224,7 +224,9 @@ impl fmt::Debug for Ca {
 /// # Errors
 /// The system gives no random bytes.
 pub fn new_key() -> Result<Vec<u8>, Failure> {
-    KeyPair::generate().map(|key| key.serialize_der()).map_err(|error| Failure::not_ready(error.to_string()))
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map(|key| key.serialize_der())
+        .map_err(|error| Failure::not_ready(error.to_string()))
 }
 
 /// Creates an RSA key with 2048 bits, in the same form. This takes a tenth of a second.

@@ -88,8 +88,8 @@ impl HttpClient for CaClient {
         let Self { client, heard } = self.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let body = body.collect().await.map_err(|error| Error::Other(error.into()))?.to_bytes();
-            let response = client.fetch(Request::from_parts(head, body), LIMITS).await;
+            let Ok(body) = body.collect().await;
+            let response = client.fetch(Request::from_parts(head, body.to_bytes()), LIMITS).await;
             let (mut parts, body) = response.map_err(|error| Error::Other(Box::new(error)))?.into_parts();
             let body = normalize(parts.status, &body).map_or(body, Bytes::from);
             // instant-acme drops the status and `Retry-After` of an error, so they travel in one of our own.

@@ -10,7 +10,6 @@ use crate::standby::{addresses, copy_backups, copy_bundles, follow_ca, pass_on, 
 use crate::state::store::{CaReader, DesiredFeed, EtcdConfig, Leader, Store, StoreError};
 use crate::tasks::ca::CaKeys;
 use atoll_process::clock::unix_ms;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -88,7 +87,7 @@ async fn tell_standby(
     mut leader: watch::Receiver<Option<Leader>>,
     standby: &watch::Sender<Option<SocketAddr>>,
     node_plane: SocketAddr,
-) -> Infallible {
+) -> ! {
     if leader.wait_for(Option::is_some).await.is_ok() {
         standby.send_replace(Some(node_plane));
     }

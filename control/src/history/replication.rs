@@ -7,7 +7,6 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::stats::{HistoryChunk, HistoryDifference, HistoryInventory, HistorySegmentName};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -21,7 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const BATCH_SEGMENTS: usize = 64;
 
 /// Keeps this node's archive and the leader's the same, until it is dropped.
-pub(crate) async fn follow(archive: &Archive, leader: Channel) -> Infallible {
+pub(crate) async fn follow(archive: &Archive, leader: Channel) -> ! {
     let (mut leader, mut generation, mut has_failed) = (NodePlaneClient::new(leader), 0, false);
     loop {
         match exchange(archive, &mut leader, generation).await {

@@ -3,7 +3,6 @@
 use atoll_backup::{BackupError, RemoteRepository, Replica, Storage, in_background, mirror};
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::node::{ReplicaCommand, ReplicaReport};
-use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 const VERSIONS_PER_REPORT: usize = 1_000;
 
 /// Runs until it is dropped. `folder` is that of this node's file.
-pub(crate) async fn copy_backups(folder: Option<&Path>, leader: Channel) -> Infallible {
+pub(crate) async fn copy_backups(folder: Option<&Path>, leader: Channel) -> ! {
     loop {
         // The leader reports failures. One with a bucket, or of an earlier version, refuses the call.
         if let Err(status) = follow(folder.map(Path::to_owned), &leader).await {

@@ -14,7 +14,6 @@ use atoll_wire::node::{
 };
 use futures_util::StreamExt;
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc;
@@ -43,7 +42,7 @@ enum CopyError {
 }
 
 /// Copies bundles from a leader's node plane, until it is dropped.
-pub(crate) async fn copy_bundles(bundles: &Bundles, leader: Channel) -> Infallible {
+pub(crate) async fn copy_bundles(bundles: &Bundles, leader: Channel) -> ! {
     let copies = Copies {
         bundles,
         fetch: fetch_from(leader.clone()),
@@ -129,7 +128,7 @@ impl Copies<'_> {
         let mut contents = list.contents();
         contents.retain(|(digest, _)| missing.contains(digest));
         let (pieces, body) = mpsc::channel(1);
-        let body = ReceiverStream::new(body).map(Ok::<_, Infallible>);
+        let body = ReceiverStream::new(body).map(Ok::<_, !>);
         let storing = self.bundles.receive_contents(org, contents.clone(), body);
         let fetching = async move {
             let (mut position, progress) = (FetchPosition::new(&contents), ProgressReporter::default());

@@ -172,8 +172,8 @@ impl Lookup<'_> {
                 records.push(record(ADDRESS_TTL, RData::HTTPS(HTTPS(self.protocols()))));
             }
             RecordType::TXT => {
-                let text = |value: &&str| RData::TXT(TXT::new(vec![(*value).to_owned()]));
-                records.extend(content.texts.iter().map(|value| record(CHALLENGE_TTL, text(value))));
+                let texts = content.texts.iter().filter_map(|value| TXT::try_from((*value).to_owned()).ok());
+                records.extend(texts.map(|text| record(CHALLENGE_TTL, RData::TXT(text))));
             }
             RecordType::CNAME => {
                 records.extend(

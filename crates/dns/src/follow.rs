@@ -11,7 +11,6 @@ use atoll_model::{Kind, Listener, NodeName, Role};
 use atoll_process::{Drain, Tasks};
 use atoll_wire::record::{self, Challenge, Cluster, Denial, DnsZone, NodeFacts, VirtualHost};
 use hickory_proto::rr::Name;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::warn;
@@ -105,7 +104,7 @@ async fn follow(
 
 /// Applies every entry, even if an earlier one already changes the zone. Returns true if the zone may change.
 fn take_all(book: &mut ZoneInputs, entries: &[Arc<Entry>], applier: &Applier) -> bool {
-    let taken = entries.iter().map(|entry| applier.apply(entry, || Ok::<_, Infallible>(take(book, entry))));
+    let taken = entries.iter().map(|entry| applier.apply(entry, || Ok::<_, !>(take(book, entry))));
     taken.fold(false, |is_new, taken| is_new | taken.unwrap_or(false))
 }
 
@@ -113,7 +112,7 @@ fn take_all(book: &mut ZoneInputs, entries: &[Arc<Entry>], applier: &Applier) ->
 fn take(book: &mut ZoneInputs, entry: &Entry) -> bool {
     match entry.kind {
         Kind::VIRTUAL_HOST => match entry.decode::<VirtualHost>() {
-            Ok(host) => book.virtual_host(&entry.key, Some(host).filter(|_| !entry.deleted)),
+            Ok(host) => book.virtual_host(&entry.key, (!entry.deleted).then_some(host)),
             // Keeps the last version that could be decoded.
             Err(cause) => {
                 warn!(key = %entry.key, %cause, "a virtual host that this version does not understand");

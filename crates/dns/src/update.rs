@@ -53,7 +53,7 @@ impl SetKind {
                 IpAddr::V4(v4) => Some(RData::A(v4.into())),
                 IpAddr::V6(v6) => Some(RData::AAAA(v6.into())),
             },
-            Self::Txt => Some(RData::TXT(TXT::new(vec![value.to_owned()]))),
+            Self::Txt => TXT::try_from(value.to_owned()).ok().map(RData::TXT),
         }
     }
 }

@@ -68,7 +68,7 @@ impl ProxySettings {
             let host = entry.strip_suffix(&port).filter(is_host).unwrap_or(entry);
             entries.push(host.trim_start_matches('*').trim_matches(['[', ']']));
         }
-        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build();
+        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build_lossy();
         let origin = url.origin().ascii_serialization().parse();
         origin.is_ok_and(|origin| matcher.intercept(&origin).is_none())
     }

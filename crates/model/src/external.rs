@@ -282,7 +282,7 @@ impl FromStr for EgressRule {
         if domain.is_some() && to.host.parse::<IpAddr>().is_ok() {
             return Err(wrong().into());
         }
-        let port = Some(to.port().ok_or_else(wrong)?).filter(|_| any_port.is_none());
+        let port = any_port.is_none().then_some(to.port().ok_or_else(wrong)?);
         let hosts =
             if domain.is_some() { HostPattern::Subdomains(to.host) } else { HostPattern::Exact(to.host) };
         Ok(Self { hosts, port, tls: to.tls })

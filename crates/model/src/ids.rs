@@ -72,12 +72,21 @@ macro_rules! id {
     };
 }
 
-id!(/// One running copy of a revision.
-    InstanceId, "i-");
-id!(/// An immutable version of a service's specification.
-    RevisionId, "r-");
-id!(/// Any other stored object: app, service, token, deploy, virtual host.
-    ObjectId, "o-");
+id!(
+    /// One running copy of a revision.
+    InstanceId,
+    "i-"
+);
+id!(
+    /// An immutable version of a service's specification.
+    RevisionId,
+    "r-"
+);
+id!(
+    /// Any other stored object: app, service, token, deploy, virtual host.
+    ObjectId,
+    "o-"
+);
 
 #[cfg(test)]
 mod tests {

@@ -117,26 +117,47 @@ macro_rules! name {
     };
 }
 
-name!(/// An organization; `default` is the first.
-    OrgName);
-name!(/// An app; unique on a platform.
-    AppName);
-name!(/// A service of an app.
-    ServiceName);
-name!(/// A region, such as `fra`.
-    RegionName);
-name!(/// A site, such as `fra1`.
-    SiteName);
-name!(/// A node, such as `fra1-edge`; unique in the trust domain.
-    NodeName);
-name!(/// A volume of a service, such as `data`.
-    VolumeName);
-name!(/// A named port of a service, such as `ssh`.
-    PortName);
-name!(/// A list of addresses, such as `office`.
-    ListName);
-name!(/// A secret of an organization or an app, such as `DB_URL`.
-    SecretName, check_secret);
+name!(
+    /// An organization; `default` is the first.
+    OrgName
+);
+name!(
+    /// An app; unique on a platform.
+    AppName
+);
+name!(
+    /// A service of an app.
+    ServiceName
+);
+name!(
+    /// A region, such as `fra`.
+    RegionName
+);
+name!(
+    /// A site, such as `fra1`.
+    SiteName
+);
+name!(
+    /// A node, such as `fra1-edge`; unique in the trust domain.
+    NodeName
+);
+name!(
+    /// A volume of a service, such as `data`.
+    VolumeName
+);
+name!(
+    /// A named port of a service, such as `ssh`.
+    PortName
+);
+name!(
+    /// A list of addresses, such as `office`.
+    ListName
+);
+name!(
+    /// A secret of an organization or an app, such as `DB_URL`.
+    SecretName,
+    check_secret
+);
 
 impl OrgName {
     /// The organization `default`, which always exists.

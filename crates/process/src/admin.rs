@@ -11,7 +11,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -287,7 +286,7 @@ where
     tokio::spawn(async move {
         let service = service_fn(|request| {
             let response = admin.answer(&request, reach);
-            async move { Ok::<_, Infallible>(response) }
+            async move { Ok::<_, !>(response) }
         });
         let served = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())

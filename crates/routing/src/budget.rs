@@ -32,7 +32,7 @@ impl RetryBudget {
     /// Pays for a retry. Returns whether it is allowed.
     pub fn withdraw(&self) -> bool {
         let pay = |paid: u32| paid.checked_sub(REQUESTS_A_RETRY);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, pay).is_ok()
     }
 }
 

@@ -127,7 +127,7 @@ fn what_routes_cost() {
             (began.elapsed(), decided)
         };
         let ((took, decided), (took_again, _)) = (decide(), decide());
-        let wanted = Some(format!("default/shop{host}/{service}")).filter(|_| !service.is_empty());
+        let wanted = (!service.is_empty()).then(|| format!("default/shop{host}/{service}"));
         assert_eq!(cluster_of(&decided.unwrap()), wanted.as_deref(), "{method} {target}");
         (took, took_again)
     };

@@ -96,7 +96,7 @@ async fn read<E>(
         let is_allowed = match piece.what {
             Some(What::Frame(frame)) => {
                 let less = |room: usize| room.checked_sub(size(&frame));
-                let has_room = room.fetch_update(Ordering::AcqRel, Ordering::Acquire, less).is_ok();
+                let has_room = room.try_update(Ordering::AcqRel, Ordering::Acquire, less).is_ok();
                 // Nobody may want it any more; what is read is then thrown away.
                 let _unwanted = has_room && frames.send(frame).is_err();
                 has_room

@@ -156,7 +156,6 @@ fn fresh_hit(
 
 const NOT_CACHED: LocalReply = LocalReply { hop: Hop::Edge, reason: Reason::NotCached, sent: false };
 
-#[expect(clippy::large_enum_variant, reason = "one for each request, moved once")]
 enum Attempt {
     Served(CacheResponse),
     /// Forward the request to the origin as it is.

@@ -32,7 +32,7 @@ impl Offload {
     /// Tries work on this thread. It gets a time, after which it must give up. `None` means that it is for [`Self::run`].
     pub(crate) fn try_inline<T>(&self, org: &str, work: impl FnOnce(Duration) -> Option<T>) -> Option<T> {
         let backoff = &self.backoffs[counter_of(0, org.as_bytes()) as usize % LANES];
-        if backoff.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |jobs| jobs.checked_sub(1)).is_ok() {
+        if backoff.try_update(Ordering::Relaxed, Ordering::Relaxed, |jobs| jobs.checked_sub(1)).is_ok() {
             return None;
         }
         let output = work(INLINE_TIME_MAX);

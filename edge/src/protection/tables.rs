@@ -84,7 +84,7 @@ impl Tables {
         else {
             return Err(TableError::Invalid("its key names no part of a list".to_owned()));
         };
-        let chunk = Some(entry.decode::<AddressChunk>()?.entries).filter(|_| !entry.deleted);
+        let chunk = (!entry.deleted).then_some(entry.decode::<AddressChunk>()?.entries);
         let mut of_owner = self.lists.remove(owner).unwrap_or_default();
         let lists = Arc::make_mut(&mut of_owner);
         Arc::make_mut(lists.entry(name.to_owned()).or_default()).set(fence, chunk);

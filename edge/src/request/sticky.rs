@@ -104,12 +104,13 @@ impl Session {
         verify_slices_are_equal(&signature(key, name, content)?, signed).ok()?;
         let (seed, pins) = content.split_first_chunk::<SEED_BYTES>()?;
         let seed = Seed(u64::from_be_bytes(*seed));
-        let pin = |bytes: &[u8]| {
+        let pin = |bytes: &[u8; PIN_BYTES]| {
             let tag = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
             let instance = u64::from_be_bytes(*bytes.last_chunk()?) ^ mask(key, seed, tag(0)?)?;
             Some(Pin { target: tag(0)?, region: tag(4)?, revision: tag(8)?, instance })
         };
-        Some(Self { seed, is_known: true, pins: pins.chunks_exact(PIN_BYTES).filter_map(pin).collect() })
+        let pins = pins.as_chunks::<PIN_BYTES>().0.iter().filter_map(pin).collect();
+        Some(Self { seed, is_known: true, pins })
     }
 }
 

@@ -104,7 +104,7 @@ fn key_target(shared: &EdgeState, host: &str, target: &str) -> Option<String> {
 
 fn challenge(entry: &Entry, shared: &EdgeState) {
     match entry.decode::<Challenge>() {
-        Ok(challenge) => shared.tls.challenges.set(&entry.key, Some(challenge).filter(|_| !entry.deleted)),
+        Ok(challenge) => shared.tls.challenges.set(&entry.key, (!entry.deleted).then_some(challenge)),
         Err(error) => warn!(key = %entry.key, %error, "a CA's challenge can't be read"),
     }
 }

@@ -67,7 +67,7 @@ fn self_signed(domain: &str, key_authorization: &str) -> Result<Arc<CertifiedKey
     let mut params = CertificateParams::new([domain.to_owned()])?;
     let seen = digest(&SHA256, key_authorization.as_bytes());
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(seen.as_ref())];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = params.self_signed(&key)?;
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let key = crypto_provider().key_provider.load_private_key(key);

@@ -176,7 +176,8 @@ mod tests {
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "Börse, \"A\"");
         params.distinguished_name.push(DnType::CommonName, " eve,CN=admin\n");
-        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate =
+            params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         let client = VerifiedClient::new(
             Arc::new(ClientAuth { ca: Vec::new(), is_optional: true }),
             Some(certificate.der()),

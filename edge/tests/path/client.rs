@@ -34,7 +34,7 @@ pub(crate) async fn connect(
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(edge.root.clone()).unwrap();
-    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut config = config_builder().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
     connect_to(edge.https, name, config).await
 }
@@ -43,7 +43,7 @@ pub(crate) async fn connect(
 pub(crate) async fn connect_v6(edge: &RunningEdge, name: &str) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(edge.root.clone()).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = config_builder().with_root_certificates(roots).with_no_client_auth();
     connect_to(edge.https_v6, name, config).await
 }
 
@@ -190,4 +190,9 @@ async fn read(response: Response<Incoming>) -> Result<Response<String>, String> 
     let (head, body) = response.into_parts();
     let content = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
     Ok(Response::from_parts(head, String::from_utf8_lossy(&content).into_owned()))
+}
+
+pub(crate) fn config_builder() -> rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions().unwrap()
 }

@@ -7,7 +7,7 @@ use atoll_model::Kind;
 use atoll_wire::record;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::io::{self, Read as _, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -219,7 +219,7 @@ async fn a_hello_may_come_in_pieces_but_not_for_ever() {
     let (_world, edge) = start().await;
     let mut roots = RootCertStore::empty();
     roots.add(edge.root.clone()).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = crate::client::config_builder().with_root_certificates(roots).with_no_client_auth();
     let address = edge.https;
     let shredded = tokio::task::spawn_blocking(move || {
         let stream = std::net::TcpStream::connect(address).unwrap();
@@ -362,7 +362,7 @@ async fn challenges_are_answered_for_their_own_domain_and_nothing_else_is() {
     }
 
     // The certificate for a CA is for this one protocol, and nothing is served with it.
-    let mut config = ClientConfig::builder()
+    let mut config = crate::client::config_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Anything))
         .with_no_client_auth();

@@ -72,7 +72,7 @@ impl World {
             node(&ca, folder.path().join("control"), "control1", "fra", Role::Control, scopes, vec![]).await;
         let certificates = Arc::default();
         let node_plane = super::node_plane::serve(Arc::clone(&certificates)).await;
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = rcgen::CertificateParams::default();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let root = params.self_signed(&key).unwrap().der().clone();
@@ -186,7 +186,11 @@ impl World {
 
     /// A public certificate for a domain.
     pub(crate) async fn certify(&mut self, domain: &str) {
-        let fingerprint = self.issue(domain, domain, &rcgen::KeyPair::generate().unwrap());
+        let fingerprint = self.issue(
+            domain,
+            domain,
+            &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let version = record::CertificateVersion {
             domain: domain.to_owned(),
             fingerprint,

@@ -106,7 +106,7 @@ fn described(input: &Value) -> Option<Input> {
         input["headers"].as_object().into_iter().flatten().map(|(name, value)| (Some(&name[..]), value));
     let ordered = items(&input["ordered_headers"]).map(|field| (field["name"].as_str(), &field["value"]));
     for (name, value) in plain.chain(ordered) {
-        headers.append(name?.parse::<HeaderName>().ok()?, value.as_str()?.trim().parse().ok()?);
+        headers.append(name?.parse::<HeaderName>().ok()?, value.as_str()?.trim().as_bytes().try_into().ok()?);
     }
     let lines: Vec<_> = items(&input["data"]).chain([&input["data"]]).filter_map(Value::as_str).collect();
     let mut body = lines.join("\r\n");
@@ -165,7 +165,9 @@ fn yaml(text: &str) -> Result<Value> {
             Event::MappingEnd { .. } => {
                 let entries = open.pop().unwrap_or_default();
                 entries
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .map(|pair| (pair[0].as_str().unwrap_or_default(), pair[1].clone()))
                     .collect()
             }

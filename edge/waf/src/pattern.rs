@@ -95,7 +95,7 @@ impl Pattern {
         let input = Input::new(text).range(found).anchored(Anchored::Yes);
         let mut slots = vec![None; nfa.group_info().slot_len().min(20)];
         machine.search_slots(&mut machine.create_cache(), &input, &mut slots);
-        let groups = slots.chunks_exact(2).skip(1).map(|ends| ends[0].zip(ends[1]));
+        let groups = slots.as_chunks::<2>().0.iter().skip(1).map(|ends| ends[0].zip(ends[1]));
         Ok(groups.map(|group| group.map_or(0..0, |(start, end)| start.get()..end.get())).collect())
     }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -15,7 +14,7 @@ const PIECE: usize = 32 << 10;
 
 /// A body that is at hand.
 pub(crate) fn full(bytes: impl Into<Bytes>) -> AnyBody {
-    Full::new(bytes.into()).map_err(|never: Infallible| match never {}).boxed_unsync()
+    Full::new(bytes.into()).map_err(|never: !| match never {}).boxed_unsync()
 }
 
 /// What came in, as it comes, trailers included.
@@ -25,7 +24,7 @@ pub(crate) fn echo(body: Incoming) -> AnyBody {
 
 /// `length` bytes, of which byte `n` is `n % 251`.
 pub(crate) fn download(length: u64) -> AnyBody {
-    Pattern { sent: 0, length }.map_err(|never: Infallible| match never {}).boxed_unsync()
+    Pattern { sent: 0, length }.map_err(|never: !| match never {}).boxed_unsync()
 }
 
 struct Pattern {
@@ -35,12 +34,12 @@ struct Pattern {
 
 impl Body for Pattern {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         let left = self.length - self.sent;
         if left == 0 {
             return Poll::Ready(None);

@@ -8,7 +8,6 @@ use crate::whims::Whims;
 use anyhow::{Context, Result};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -63,7 +62,7 @@ async fn connection(shop: Arc<Shop>, stream: TcpStream, mut closed: watch::Recei
     let _unsupported = stream.set_nodelay(true);
     let service = service_fn(move |request| {
         let shop = Arc::clone(&shop);
-        async move { Ok::<_, Infallible>(shop.answer(request).await) }
+        async move { Ok::<_, !>(shop.answer(request).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())

@@ -143,7 +143,6 @@ mod tests {
     use super::*;
     use hyper::server::conn::http2 as server;
     use hyper::service::service_fn;
-    use std::convert::Infallible;
     use tokio::net::TcpListener;
 
     /// Connects to a server of HTTP/2 that answers with these fields, this body, and these trailers.
@@ -162,10 +161,10 @@ mod tests {
             let answer = service_fn(move |_request| async move {
                 let mut response =
                     Response::new(Full::new(Bytes::from_static(body)).with_trailers(async move {
-                        (!trailers.is_empty()).then(|| Ok::<_, Infallible>(map(trailers)))
+                        (!trailers.is_empty()).then(|| Ok::<_, !>(map(trailers)))
                     }));
                 *response.headers_mut() = map(fields);
-                Ok::<_, Infallible>(response)
+                Ok::<_, !>(response)
             });
             server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer).await
         });

@@ -16,7 +16,6 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 use signals::SignalRelay;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -114,8 +113,8 @@ impl ContainerShim<'_> {
     }
 
     /// Kills the container whenever it is found over its limit.
-    async fn limit_disk(&self, facts: &Value, is_over: &mut bool) -> Infallible {
-        let Some(limit) = self.config.disk_bytes else { return std::future::pending().await };
+    async fn limit_disk(&self, facts: &Value, is_over: &mut bool) -> ! {
+        let Some(limit) = self.config.disk_bytes else { std::future::pending::<!>().await };
         let name = &self.config.container;
         loop {
             disk::exceeded(&self.engine, name, facts, limit).await;

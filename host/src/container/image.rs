@@ -103,7 +103,6 @@ mod tests {
     use super::*;
     use atoll_model::ContainerSpec;
     use serde_json::json;
-    use std::convert::Infallible;
 
     fn writable() -> ServiceSpec {
         let container = ContainerSpec { read_only: Some(false), ..ContainerSpec::default() };
@@ -151,7 +150,7 @@ mod tests {
                 ..Default::default()
             };
             let spec = ServiceSpec { run: words(run), container, ..writable() };
-            assert_eq!(image.command(&spec, |word| Ok::<_, Infallible>(word.clone())), Ok(words(expected)));
+            assert_eq!(image.command(&spec, |word| Ok::<_, !>(word.clone())), Ok(words(expected)));
         }
     }
 

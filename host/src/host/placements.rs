@@ -8,7 +8,6 @@ use atoll_gossip::{Entry, Gossip, Subscription};
 use atoll_model::build::BuildOrder;
 use atoll_model::{InstanceId, Kind, NodeName, Protocol, ServiceSpec};
 use atoll_wire::record::{self, Placement, placement};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -66,7 +65,7 @@ pub(super) fn withdraw_stale(gossip: &Gossip, name: &NodeName, view: &HostView) 
 }
 
 fn read(entry: &Arc<Entry>, name: &NodeName, from: &Subscription) -> Option<InstanceCommand> {
-    from.applier().apply(entry, || Ok::<_, Infallible>(order(entry, name))).ok()?
+    from.applier().apply(entry, || Ok::<_, !>(order(entry, name))).ok()?
 }
 
 fn order(entry: &Arc<Entry>, name: &NodeName) -> Option<InstanceCommand> {

@@ -163,7 +163,7 @@ fn encode(note: Note) -> [u8; NOTE_BYTES] {
 
 fn load(path: &Path) -> Option<(Option<u64>, Times)> {
     let bytes = std::fs::read(path).ok()?;
-    let mut notes = bytes.chunks_exact(NOTE_BYTES).map(|chunk| {
+    let mut notes = bytes.as_chunks::<NOTE_BYTES>().0.iter().map(|chunk| {
         let number = |at: usize| chunk[at..at + 8].try_into().map_or(0, u64::from_le_bytes);
         Note { position: number(0), at_ms: number(8) }
     });

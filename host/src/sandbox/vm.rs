@@ -79,8 +79,7 @@ impl Machine {
     /// The limits around the machine. Those of the program's processes apply in it.
     pub(super) fn around(&self, limits: &Resources) -> Resources {
         // The guest has no more than its own memory without that limit, too.
-        let memory_bytes =
-            Some(self.memory_bytes + OVERHEAD_BYTES).filter(|_| Hierarchy::find().limits_memory());
+        let memory_bytes = Hierarchy::find().limits_memory().then_some(self.memory_bytes + OVERHEAD_BYTES);
         Resources { memory_bytes, processes: None, ..*limits }
     }
 }

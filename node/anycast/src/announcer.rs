@@ -8,7 +8,6 @@ use crate::site::Rules;
 use crate::standing::DesiredAnnouncements;
 use crate::{Announcement, Config, SharedAddress, bird};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 use tokio::net::UnixStream;
@@ -29,7 +28,7 @@ pub async fn run(
     quic_ports: BTreeSet<u16>,
     socket: &Path,
     ready: impl FnOnce(),
-) -> Result<Infallible, KernelError> {
+) -> Result<!, KernelError> {
     let (said, unheard) = watch::channel(None);
     tokio::select! {
         ended = hold(config, quic_ports, socket, ready, unheard) => ended,
@@ -43,7 +42,7 @@ async fn hold(
     socket: &Path,
     ready: impl FnOnce(),
     mut unheard: watch::Receiver<Option<String>>,
-) -> Result<Infallible, KernelError> {
+) -> Result<!, KernelError> {
     let started = Instant::now();
     let addresses = &config.addresses;
     let mut kernel = Kernel::open(addresses).await?;

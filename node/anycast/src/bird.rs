@@ -1,6 +1,5 @@
 //! Asks BIRD whether any router listens to it.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +15,7 @@ const ANSWER_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Keeps up to date why no router hears of the addresses. `None`: one does, or there is no BIRD that answers. Never
 /// returns.
-pub(crate) async fn follow(socket: &Path, unheard: watch::Sender<Option<String>>) -> Infallible {
+pub(crate) async fn follow(socket: &Path, unheard: watch::Sender<Option<String>>) -> ! {
     loop {
         let answer = timeout(ANSWER_WITHIN, ask(socket)).await;
         let now = answer.ok().and_then(Result::ok).and_then(|answer| why_unheard(&answer));

@@ -1,12 +1,12 @@
 //! The announcer's network interfaces. A routing daemon announces the addresses that it finds there.
 
 use crate::{Announcement, SharedAddress};
-use futures_util::TryStreamExt;
+use futures_util::{FutureExt, TryStreamExt};
 use ipnet::IpNet;
 use rtnetlink::packet_core::ErrorMessage;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
-use rtnetlink::{Error, Handle, LinkBridge, LinkDummy, LinkUnspec};
+use rtnetlink::{AddressMessageBuilder, Error, Handle, LinkBridge, LinkDummy, LinkUnspec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -21,6 +21,8 @@ const BACKUP: &str = "anycast-backup";
 
 /// Lifetime of an announced address, in seconds. The kernel removes it then, unless the announcer has renewed it.
 const LIFETIME_S: u32 = 2;
+/// Maximum attempts to get a complete list of addresses.
+const DUMP_ATTEMPTS: u32 = 10;
 
 /// The interfaces can't be set up or changed.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +80,7 @@ impl Kernel {
     /// Makes the interfaces that are missing, and gives the machine these anycast addresses and no others.
     pub(crate) async fn open(addresses: &[SharedAddress]) -> Result<Self, KernelError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(KernelError::Socket)?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection.map(drop)));
         let home = interface(&handle, HOME).await?;
         let announced = interface(&handle, ANNOUNCED).await?;
         let backup = interface(&handle, BACKUP).await?;
@@ -121,10 +123,11 @@ impl Kernel {
     /// Finds the interface that has this address.
     pub(crate) async fn interface_with(&self, ip: IpAddr) -> Result<Option<String>, KernelError> {
         let failed = "look for the interface of `anycast.site_addresses`";
-        let request = self.handle.address().get().set_address_filter(ip);
-        let found: Vec<AddressMessage> = request.execute().try_collect().await.map_err(refused(failed))?;
-        let Some(address) = found.first() else { return Ok(None) };
-        let request = self.handle.link().get().match_index(address.header.index);
+        let all = self.all_addresses().await.map_err(refused(failed))?;
+        let wanted = [AddressAttribute::Address(ip), AddressAttribute::Local(ip)];
+        let found = all.iter().find(|message| message.attributes.iter().any(|one| wanted.contains(one)));
+        let Some(address) = found else { return Ok(None) };
+        let request = self.handle.link().dump().match_ifindex(address.header.index);
         let links: Vec<LinkMessage> = request.execute().try_collect().await.map_err(refused(failed))?;
         Ok(links.iter().flat_map(|link| &link.attributes).find_map(|attribute| match attribute {
             LinkAttribute::IfName(name) => Some(name.clone()),
@@ -146,17 +149,17 @@ impl Kernel {
         address: SharedAddress,
         lifetime_s: Option<u32>,
     ) -> Result<(), KernelError> {
-        let mut request = self.handle.address().add(interface, address.ip(), address.prefix_len()).replace();
-        let attributes = &mut request.message_mut().attributes;
         // The machine shares the address on purpose, and has no route to the rest of a prefix.
         let alone = address.prefix_len() == SharedAddress::new(address.ip().into()).prefix_len();
-        let route = if alone { AddressFlags::empty() } else { AddressFlags::Noprefixroute };
-        attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | route));
+        let route = if alone { AddressFlags::empty() } else { AddressFlags::NoPrefixRoute };
+        let mut message = AddressMessageBuilder::<IpAddr>::new()
+            .ifindex(interface)
+            .address(address.ip(), address.prefix_len())
+            .flags(AddressFlags::NoDad | route);
         if let Some(lifetime) = lifetime_s {
-            let mut info = CacheInfo::default();
-            (info.ifa_preferred, info.ifa_valid) = (lifetime, lifetime);
-            attributes.push(AddressAttribute::CacheInfo(info));
+            message = message.lifetimes(lifetime, lifetime);
         }
+        let request = self.handle.address().replace(message.build());
         request.execute().await.map_err(refused(format!("add the address {address}")))
     }
 
@@ -177,10 +180,21 @@ impl Kernel {
         }
     }
 
+    /// Lists the machine's addresses. The kernel marks a list as incomplete if one changes meanwhile.
+    async fn all_addresses(&self) -> Result<Vec<AddressMessage>, Error> {
+        let dump = || self.handle.address().dump().execute().try_collect();
+        for _ in 1..DUMP_ATTEMPTS {
+            match dump().await {
+                Err(Error::IncompleteDump) => {}
+                listed => return listed,
+            }
+        }
+        dump().await
+    }
+
     async fn addresses(&self, interface: u32) -> Result<BTreeSet<SharedAddress>, KernelError> {
-        let request = self.handle.address().get().set_link_index_filter(interface);
-        let found: Vec<AddressMessage> =
-            request.execute().try_collect().await.map_err(refused("read the addresses of an interface"))?;
+        let mut found = self.all_addresses().await.map_err(refused("read the addresses of an interface"))?;
+        found.retain(|message| message.header.index == interface);
         let shared = |message: AddressMessage| {
             let ip = message.attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Address(ip) | AddressAttribute::Local(ip) => Some(*ip),
@@ -211,14 +225,14 @@ async fn interface(handle: &Handle, name: &str) -> Result<u32, KernelError> {
             find(handle, name).await?.ok_or_else(lost)?
         }
     };
-    let up = handle.link().set(LinkUnspec::new_with_index(index).up().build());
+    let up = handle.link().set(LinkUnspec::new_with_ifindex(index).up().build());
     up.execute().await.map_err(refused(format!("turn on the network interface {name}")))?;
     Ok(index)
 }
 
 async fn find(handle: &Handle, name: &str) -> Result<Option<u32>, KernelError> {
     let found: Result<Vec<LinkMessage>, Error> =
-        handle.link().get().match_name(name).execute().try_collect().await;
+        handle.link().dump().match_name(name).execute().try_collect().await;
     match found {
         Ok(links) => Ok(links.first().map(|link| link.header.index)),
         Err(Error::NetlinkError(refusal)) if refusal.to_io().raw_os_error() == Some(ENODEV) => Ok(None),

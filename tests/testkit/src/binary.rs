@@ -40,12 +40,12 @@ fn built(program: &str) -> PathBuf {
     path
 }
 
-/// Returns `target/debug` or `target/release`: the running test is in the folder `deps` below it.
+/// Returns `target/debug` or `target/release`: the running test is in `build/PACKAGE/HASH/out` below it.
 fn profile_folder() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let deps = test.parent().unwrap();
-    assert!(deps.ends_with("deps"), "{} is not where cargo puts tests", test.display());
-    deps.parent().unwrap().to_owned()
+    let build = test.ancestors().nth(4).unwrap();
+    assert!(build.ends_with("build"), "{} is not where cargo puts tests", test.display());
+    build.parent().unwrap().to_owned()
 }
 
 fn build(profile_folder: &Path) {

@@ -166,7 +166,7 @@ impl ForeignCa {
     /// Never: the parameters are fixed.
     #[must_use]
     pub fn new() -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "atoll mesh root");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -179,7 +179,7 @@ impl ForeignCa {
     /// When the texts are not a SPIFFE id, a role and a region.
     #[must_use]
     pub fn client(&self, spiffe_id: &str, role: &str, region: &str) -> MeshClient {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         let now = OffsetDateTime::now_utc();
         (params.not_before, params.not_after) =

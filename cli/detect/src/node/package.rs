@@ -155,7 +155,7 @@ impl<'r> Package<'r> {
             .flat_map(|line| line.split(|char: char| !char.is_alphanumeric()));
         let words = Vec::from_iter(words);
         let fetched = manager.split_once("--package ").and_then(|(_, rest)| rest.rsplit_once(' '));
-        let bun = Some(("bun@1", "bun")).filter(|_| fetched.is_none_or(|(_, name)| name != "bun"));
+        let bun = fetched.is_none_or(|(_, name)| name != "bun").then_some(("bun@1", "bun"));
         let called = fetched.into_iter().chain(bun).filter(|(_, name)| words.contains(name));
         let packages = Vec::from_iter(called.map(|(package, _)| package)).join(" ");
         (!packages.is_empty()).then(|| format!("npm install --no-save --prefix {MANAGER_FOLDER} {packages}"))

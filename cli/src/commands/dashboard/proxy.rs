@@ -15,7 +15,6 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
@@ -72,7 +71,7 @@ impl Proxy {
             let fields = response.headers_mut();
             fields.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
             fields.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         });
         // A browser ends a stream by closing its connection, so errors are routine.
         let _closed = http1::Builder::new()

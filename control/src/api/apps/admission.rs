@@ -4,7 +4,6 @@ use crate::api::{Api, Problem};
 use crate::apps::{AcceptOptions, Caller, accept, volume_warnings};
 use crate::state::store::StoreError;
 use atoll_model::app::CompiledApp;
-use std::convert::Infallible;
 
 /// Both variants are errors of the transaction, which is therefore discarded.
 enum Verdict {
@@ -26,7 +25,7 @@ pub(super) async fn check(
     may_leave_data: bool,
 ) -> Result<(), Problem> {
     let context = api.context();
-    let attempt = api.store.change(move |change| -> Result<Infallible, Verdict> {
+    let attempt = api.store.change(move |change| -> Result<!, Verdict> {
         let confirmed = match may_leave_data {
             true => Ok(()),
             false => volume_warnings::check_unconfirmed(change, &caller.org, &app),

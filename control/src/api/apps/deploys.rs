@@ -13,7 +13,6 @@ use axum::extract::{Path, State};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::{Extension, Json};
 use futures_util::{Stream, StreamExt, stream};
-use std::convert::Infallible;
 use tokio_stream::wrappers::WatchStream;
 
 pub(super) fn status(api: &Api, caller: &Caller, id: &str) -> Result<progress::DeployStatus, Problem> {
@@ -64,7 +63,7 @@ pub(in crate::api) async fn events(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
+) -> Result<Sse<impl Stream<Item = Result<Event, !>>>, Problem> {
     let now = status(&api, &caller, &id)?;
     let statuses = if now.state.is_final() {
         stream::iter([now]).boxed()

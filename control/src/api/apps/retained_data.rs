@@ -16,7 +16,6 @@ use futures_util::future::join_all;
 use futures_util::stream;
 use http::{StatusCode, header};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,7 +93,7 @@ pub(in crate::api) async fn download(
     let chunks = stream::unfold((link, permit, api.store.clone(), caller), |mut state| async {
         let ((_, receiver), _, store, caller) = &mut state;
         let chunk = receiver.next().await.filter(|_| auth::is_good(store, caller))?;
-        Some((Ok::<_, Infallible>(chunk), state))
+        Some((Ok::<_, !>(chunk), state))
     });
     let fields = [
         (header::CONTENT_TYPE, "application/x-tar".to_owned()),

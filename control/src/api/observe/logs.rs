@@ -17,7 +17,6 @@ use futures_util::{Stream, StreamExt, stream};
 use reader::Reader;
 use serde::Deserialize;
 use serde_json::json;
-use std::convert::Infallible;
 
 const TAIL_LINES: u32 = 100;
 const TAIL_LINES_MAX: u32 = 10_000;
@@ -135,7 +134,7 @@ pub(in crate::api) async fn read(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Query(options): Query<Options>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
+) -> Result<Sse<impl Stream<Item = Result<Event, !>>>, Problem> {
     if let Some(failed) = of_failed(&api, &caller, &options) {
         let events = stream::iter(kept_events(&failed).into_iter().map(Ok)).boxed();
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()));

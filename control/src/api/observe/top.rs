@@ -23,7 +23,6 @@ use futures_util::{Stream, StreamExt, stream};
 use rates::{Answer, CurrentRates, Rates};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
@@ -62,7 +61,7 @@ pub(in crate::api) async fn read(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Query(options): Query<Options>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
+) -> Result<Sse<impl Stream<Item = Result<Event, !>>>, Problem> {
     let prefix = prefix_of(&api, &caller, options.app.as_deref())?;
     let interval_ms = options.interval_ms.unwrap_or(INTERVAL_MS);
     if !(INTERVAL_MS..=INTERVAL_MS_MAX).contains(&interval_ms) {

@@ -106,7 +106,8 @@ async fn the_first_host_decides_how_clients_connect() {
     let platform = Platform::start().await;
     let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let ca = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+    let ca =
+        params.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
     let asks = json!({ "client": { "ca": ca.pem(), "mode": "optional" } });
     let hosts =
         json!([{ "domains": ["shop.localhost"], "tls": asks }, { "http3": true, "tls": { "min": "1.3" } }]);

@@ -220,8 +220,8 @@ mod tests {
                 places.split(' ').enumerate().map(|(at, place)| set(at, place)).collect();
             let listed =
                 regions.split_whitespace().map(|name| (name.parse().unwrap(), Scale { min: 1, max: 1 }));
-            let spec = Some(ServiceSpec { regions: listed.collect(), ..ServiceSpec::default() })
-                .filter(|_| !regions.is_empty());
+            let spec = (!regions.is_empty())
+                .then_some(ServiceSpec { regions: listed.collect(), ..ServiceSpec::default() });
             match choose(
                 MoveSubject { set: &siblings[0], siblings: &siblings, spec: spec.as_ref() },
                 &hosts,

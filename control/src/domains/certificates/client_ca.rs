@@ -67,7 +67,7 @@ mod tests {
         if is_ca {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         }
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
+        params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem()
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::image::Image;
 use super::image::Writes;
 use super::objects::{Revision, Secret};
 use super::{SCHEMA_VERSION, StoreError, StoredObject};
+use redb::backends::FileBackend;
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
 use std::fmt::Debug;
 use std::io;
@@ -66,7 +67,7 @@ impl Backing for FileBacking {
             .mode(0o600)
             .open(&self.path)
             .map_err(StorageError::from)?;
-        Database::builder().set_cache_size(CACHE_BYTES).create_file(file)
+        Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(FileBackend::new(file))
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -44,7 +44,7 @@ async fn platform() -> (Platform, Orders) {
 
 /// What the CA has issued for a name.
 fn issued(orders: &Orders, name: &str) -> StoredCertificate {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = CertificateParams::new([name.to_owned()]).unwrap();
     let chain = [params.self_signed(&key).unwrap().der().to_vec()];
     let kept = orders.context.certificates.keep(name, DIRECTORY, &chain, key.serialize_der(), unix_ms());

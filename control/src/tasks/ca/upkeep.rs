@@ -23,7 +23,6 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -65,7 +64,7 @@ impl CaUpkeep {
         }
     }
 
-    async fn ask_nodes(&self) -> Infallible {
+    async fn ask_nodes(&self) -> ! {
         let (mut answers, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             {
@@ -115,7 +114,7 @@ impl CaUpkeep {
         node
     }
 
-    async fn change_store(&self) -> Infallible {
+    async fn change_store(&self) -> ! {
         let mut settled = None;
         loop {
             self.ca.follow_store().await;

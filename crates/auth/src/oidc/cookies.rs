@@ -22,7 +22,8 @@ impl SplitCookie {
             (part, value) = value.split_at(value.len().min(COOKIE_BYTES_MAX));
             set_cookie(name, part, self.path, if part.is_empty() { 0 } else { lasts_ms })
         });
-        Some(fields.collect()).filter(|_| value.is_empty())
+        let fields = fields.collect();
+        value.is_empty().then_some(fields)
     }
 
     /// The `Set-Cookie`s that remove the value.

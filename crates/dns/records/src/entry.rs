@@ -168,11 +168,14 @@ fn owner(origin: &Name, name: &str) -> Result<Name, EntryError> {
     relative.append_domain(origin).map_err(|_| wrong())
 }
 
+fn text<'a>(strings: impl Iterator<Item = &'a [u8]>) -> Result<RData, String> {
+    TXT::try_new(strings).map(RData::TXT).map_err(|_| "the text is too long for one record".to_owned())
+}
+
 fn data(kind: RecordType, value: &str) -> Result<RData, String> {
     if kind == RecordType::TXT && !value.starts_with('"') {
         // Plain text, as people paste it: spaces and semicolons belong to it.
-        let strings = value.as_bytes().chunks(STRING_BYTES_MAX).collect();
-        return Ok(RData::TXT(TXT::from_bytes(strings)));
+        return text(value.as_bytes().chunks(STRING_BYTES_MAX));
     }
     let mut words = words(value)?;
     if kind == RecordType::TXT {
@@ -182,7 +185,7 @@ fn data(kind: RecordType, value: &str) -> Result<RData, String> {
                 "a string in quotes has at most {STRING_BYTES_MAX} characters: split it into several"
             ));
         }
-        return Ok(RData::TXT(TXT::from_bytes(strings.iter().map(Vec::as_slice).collect())));
+        return text(strings.iter().map(Vec::as_slice));
     }
     // Zone files would add the domain to a host without the last dot, which is rarely meant.
     if let Some(host) = host_position(kind).and_then(|at| words.get_mut(at))

@@ -50,7 +50,7 @@ struct Updates {
 
 impl foca::BroadcastHandler<Id> for Updates {
     type Key = Update;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn receive_item(&mut self, data: &[u8], _sender: Option<&Id>) -> Result<Option<Update>, Self::Error> {
         let update = u64::from_be_bytes(*data.first_chunk().unwrap());

@@ -128,12 +128,14 @@ mod tests {
             params
         };
         let ca = || {
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let params = named(IsCa::Ca(BasicConstraints::Unconstrained));
             (params.self_signed(&key).unwrap().der().clone(), Issuer::new(params, key))
         };
         let (first, issuer) = ca();
-        let leaf = named(IsCa::NoCa).signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+        let leaf = named(IsCa::NoCa)
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &issuer)
+            .unwrap();
         let rest = (1..count).map(|_| ca().0);
         (leaf.der().clone(), std::iter::once(first).chain(rest).collect())
     }

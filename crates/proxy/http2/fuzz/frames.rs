@@ -4,7 +4,6 @@
 use atoll_http2::{Connection, Defaults, Settings};
 use http::StatusCode;
 use libfuzzer_sys::fuzz_target;
-use std::convert::Infallible;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -58,7 +57,7 @@ fuzz_target!(|input: &[u8]| {
         }
         let all =
             |slices: &[std::io::IoSlice<'_>]| Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
-        assert_eq!(server.write::<Infallible>(all), Ok(true));
+        assert_eq!(server.write::<!>(all), Ok(true));
         server.note_flush(length % 4 > 0);
     }
     server.end(violation);

@@ -4,7 +4,6 @@
 use atoll_mux::{Connection, Role, Settings};
 use http::{Request, Response};
 use libfuzzer_sys::fuzz_target;
-use std::convert::Infallible;
 use std::task::{Context, Poll, Waker};
 
 const SETTINGS: Settings = Settings { streams_max: 4, stream_window: 2000, head_bytes_max: 500 };
@@ -47,7 +46,7 @@ fuzz_target!(|input: &[u8]| {
         }
         let all =
             |slices: &[std::io::IoSlice<'_>]| Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
-        assert_eq!(end.write::<Infallible>(all), Ok(true));
+        assert_eq!(end.write::<!>(all), Ok(true));
     }
     end.end(None);
 });

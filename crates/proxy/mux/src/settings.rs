@@ -43,7 +43,7 @@ impl Settings {
     /// Ignores what it does not know: a later version may say more.
     pub(crate) fn read(payload: &[u8]) -> Self {
         let mut settings = Self::default();
-        for entry in payload.chunks_exact(ENTRY) {
+        for entry in payload.as_chunks::<ENTRY>().0 {
             let value = u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]);
             match u16::from_be_bytes([entry[0], entry[1]]) {
                 STREAMS_MAX => settings.streams_max = u16::try_from(value).unwrap_or(u16::MAX),

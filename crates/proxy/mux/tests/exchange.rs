@@ -5,7 +5,6 @@ use atoll_mux::{Connection, Fault, IncomingRequest, OpenError, Role, Settings, S
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, request};
 use proptest::prelude::*;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -50,7 +49,7 @@ impl Wire {
             self.turn += 1;
             let mut left = self.pieces[self.turn / 2 % self.pieces.len()];
             let mut sent = Vec::new();
-            let all = from.write::<Infallible>(|slices| {
+            let all = from.write::<!>(|slices| {
                 let now: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).take(left).collect();
                 left -= now.len();
                 sent.extend_from_slice(&now);
@@ -266,7 +265,7 @@ fn who_sends_more_than_the_window_loses_the_connection() {
     let (wire, asked, _answered) = exchange(vec![1000]);
     asked.send_data(vec![7; SETTINGS.stream_window as usize + 1].into(), false);
     let mut sent = Vec::new();
-    let _all = wire.client.write::<Infallible>(|slices| {
+    let _all = wire.client.write::<!>(|slices| {
         let now: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).collect();
         sent.extend_from_slice(&now);
         Poll::Ready(Ok(now.len()))

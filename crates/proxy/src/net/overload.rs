@@ -98,7 +98,7 @@ impl Overload {
             tokio::time::sleep_until(due.into()).await;
             let late = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX - 1) + 1;
             let shorter = |known: u64| (known == 0 || late < known).then_some(late);
-            let _longer = self.0.delay.fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorter);
+            let _longer = self.0.delay.try_update(Ordering::Relaxed, Ordering::Relaxed, shorter);
         }
     }
 

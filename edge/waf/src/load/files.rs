@@ -71,7 +71,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// The files that a path with `*` in its last part stands for, by name.
 fn matching(pattern: &Path) -> Result<Vec<PathBuf>, String> {
-    let folder = pattern.parent().filter(|folder| *folder != "").unwrap_or_else(|| Path::new("."));
+    let folder = pattern.parent().filter(|folder| !folder.is_empty()).unwrap_or_else(|| Path::new("."));
     if folder.to_string_lossy().contains('*') {
         return Err("only the name of a file may have a `*`; name each folder".into());
     }

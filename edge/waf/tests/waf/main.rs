@@ -1,5 +1,5 @@
 //! Most of these tests need Debian's `modsecurity-crs`.
-
+#![expect(clippy::single_range_in_vec_init, reason = "exceptions are lists of ranges")]
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod bodies;

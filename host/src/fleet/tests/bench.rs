@@ -391,7 +391,7 @@ impl Bench {
                 return async { Err("the CA is away".to_owned()) }.boxed();
             }
             issued.fetch_add(1, Ordering::Relaxed);
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let ca = CertificateParams::default();
             let root = ca.self_signed(&key).unwrap();
             let leaf = CertificateSigningRequestParams::from_der(&request.into()).unwrap();

@@ -64,7 +64,7 @@ impl Ledger {
     /// Makes a request, which must count on from the one before. Returns the region; `None` if it failed.
     pub(super) fn try_write(&mut self) -> Option<String> {
         let answer = self.platform.curl(&self.platform.edges()[0], "ledger", "/").run();
-        let text = Some(answer.text()).filter(|_| answer.status == 200)?;
+        let text = (answer.status == 200).then_some(answer.text())?;
         let (count, region) = text.split_once(' ').unwrap();
         self.count += 1;
         assert_eq!(count, self.count.to_string(), "a write was lost");

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 fn certificate(names: &[&str]) -> (String, String) {
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
     (certificate.pem(), key.serialize_pem())
 }

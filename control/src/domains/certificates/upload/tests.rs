@@ -17,7 +17,7 @@ fn ca(name: &str) -> (CertificateParams, KeyPair) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, name);
-    (params, KeyPair::generate().unwrap())
+    (params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
 }
 
 /// A root, an intermediate, and a leaf for those names: leaf first.

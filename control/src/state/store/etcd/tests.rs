@@ -327,7 +327,7 @@ async fn a_new_cluster_at_the_same_address_is_used_only_if_it_has_the_store() {
 
 /// A CA, and certificates by it for 127.0.0.1 and for control.
 fn certificates(folder: &Path) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut ca = CertificateParams::new(Vec::new()).unwrap();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     std::fs::write(folder.join("ca.pem"), ca.self_signed(&key).unwrap().pem()).unwrap();
@@ -336,7 +336,7 @@ fn certificates(folder: &Path) {
         ("server", vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
         ("control", vec![ExtendedKeyUsagePurpose::ClientAuth]),
     ] {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut leaf = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
         leaf.extended_key_usages = purposes;
         std::fs::write(folder.join(format!("{name}.pem")), leaf.signed_by(&key, &ca).unwrap().pem()).unwrap();

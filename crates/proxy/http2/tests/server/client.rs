@@ -2,7 +2,6 @@
 
 use atoll_http2::{Connection, Defaults, IncomingRequest, Settings, Stream};
 use http::{HeaderMap, StatusCode};
-use std::convert::Infallible;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -127,7 +126,7 @@ impl Client {
     /// Takes all that the server has to send.
     pub(crate) fn read(&self) -> Vec<Frame> {
         let mut bytes = Vec::new();
-        let all = self.server.write::<Infallible>(|slices| {
+        let all = self.server.write::<!>(|slices| {
             slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
             Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
         });

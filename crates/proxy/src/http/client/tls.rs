@@ -77,7 +77,7 @@ impl TlsTo {
 
     /// After a connection has failed: whether its handshake is why.
     pub(crate) fn take_failure(&self) -> bool {
-        self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+        self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
     }
 }
 

@@ -104,7 +104,8 @@ mod tests {
             write.map(|_| bytes).unwrap()
         };
         client.receive(&sent(&server)).unwrap();
-        let request = fields.iter().fold(Request::builder(), |all, (name, value)| all.header(*name, *value));
+        let request =
+            fields.iter().fold(Request::builder(), |all, (name, value)| all.header(*name, value.as_bytes()));
         let _stream = client.open(&request.body(()).unwrap().into_parts().0, true).unwrap();
         let mut bytes = sent(&client);
         let at = memchr::memmem::find(&bytes, from.as_bytes()).unwrap();

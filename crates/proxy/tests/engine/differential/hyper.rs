@@ -8,7 +8,6 @@ use http::{Request, Response};
 use hyper_util::rt::TokioIo;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use std::convert::Infallible;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// What hyper accepts. Two readers could find the end of such a request in different places.
@@ -80,7 +79,7 @@ async fn feed_both(input: &str, ours: &Record, theirs: &Record) {
         async move {
             let goes_on = record.note(head.clone(), body).await || !ends_connection(head);
             let response = Response::builder().header("connection", if goes_on { "x" } else { "close" });
-            Ok::<_, Infallible>(response.body(Body::empty()).unwrap())
+            Ok::<_, !>(response.body(Body::empty()).unwrap())
         }
     });
     let mut server = hyper::server::conn::http1::Builder::new();

@@ -73,7 +73,7 @@ impl LeafCertificates {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Strict verifiers, such as that of Python 3.13, require it.
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let chain = vec![params.signed_by(&key, &issuer)?.into()];
         let mut config = ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()?
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded_and_keeps_what_is_in_use() {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = CertificateParams::default().self_signed(&key).unwrap().der().to_vec();
         let leaves = LeafCertificates::new(Some(InspectionCa { certificate, key: key.serialize_der() }));
         for number in 0..200 {

@@ -73,9 +73,7 @@ impl EndpointLoad {
 }
 
 fn increment_below(count: &AtomicU32, limit: u32) -> bool {
-    count
-        .fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| (count < limit).then(|| count + 1))
-        .is_ok()
+    count.try_update(Ordering::AcqRel, Ordering::Acquire, |count| (count < limit).then(|| count + 1)).is_ok()
 }
 
 impl Drop for InFlight {
