@@ -29,7 +29,7 @@ class RunnerTest(unittest.TestCase):
             return report.summarize(), [report.results[job].status for job in jobs]
 
     def test_only_third_party_crates_are_copied(self):
-        copy = [ROOT / "tests/copy-dependencies", "cache", "target"]
+        copy = [str(ROOT / "tests/copy-dependencies"), "cache", "target"]
         subprocess.run(copy, cwd=self.folder, check=True)
         self.assertFalse((self.folder / "target").exists())
         for package in "serde", "atoll-model":
