@@ -27,14 +27,15 @@ impl Matcher {
     /// Prepares a `match`.
     #[must_use]
     pub fn new(matched: &RouteMatch) -> Self {
-        let loose = |path: &RoutePath| folded(path.as_str().into()).parse().unwrap_or_else(|_| path.clone());
+        let loose = |path: &RoutePath| {
+            folded(lowercase_text(path.as_str()).into()).parse().unwrap_or_else(|_| path.clone())
+        };
         Self {
             path: matched.path.clone(),
             regex: matched.regex.clone(),
-            loose_regex: matched
-                .regex
-                .as_ref()
-                .map(|regex| format!("(?i){}", regex.as_str()).parse().unwrap_or_else(|_| regex.clone())),
+            loose_regex: matched.regex.as_ref().map(|regex| {
+                format!("(?i){}", lowercase_text(regex.as_str())).parse().unwrap_or_else(|_| regex.clone())
+            }),
             loose: matched.path.as_ref().map(loose),
             methods: RouteMatch { methods: matched.methods.clone(), ..RouteMatch::default() }.test(),
             rest: RouteMatch { methods: Vec::new(), ..matched.clone() }.test(),
@@ -66,7 +67,7 @@ impl Matcher {
         let plainly = |path: &str| {
             fits(&self.path, path) && self.regex.as_ref().is_none_or(|regex| regex.matches(path))
         };
-        let loosely = |path: &str| {
+        let fits_loosely = |path: &str| {
             let path = folded(path.into());
             fits(&self.loose, &path)
                 && self
@@ -74,6 +75,8 @@ impl Matcher {
                     .as_ref()
                     .is_none_or(|regex| regex.matches(&path) || regex.matches(&format!("{path}/")))
         };
+        let loosely =
+            |path: &str| fits_loosely(path) || other_spellings(path).iter().any(|path| fits_loosely(path));
         let others = other_readings(path);
         let readings = || [path].into_iter().chain(others.iter().map(String::as_str));
         if readings().all(plainly) {
@@ -94,6 +97,28 @@ fn other_readings(path: &str) -> Vec<String> {
     let cut: String =
         segments.flat_map(|segment| ["/", segment]).chain(path.ends_with('/').then_some("/")).collect();
     [decoded].into_iter().chain(as_read(&cut)).map(reescaped).chain([cut]).collect()
+}
+
+/// Clients and patterns may have spaces and letters beyond ASCII with or without escapes, and in either case.
+fn other_spellings(path: &str) -> Vec<String> {
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    if decoded.is_ascii() && !decoded.contains(' ') {
+        return Vec::new();
+    }
+    let lowercase = lowercase_text(&decoded);
+    vec![reescaped(decoded.into_owned()), reescaped(lowercase.clone()), lowercase]
+}
+
+/// Writes the letters beyond ASCII in lower case. Those of ASCII may be syntax, as in `\D`.
+fn lowercase_text(text: &str) -> String {
+    let mut lowercase = String::with_capacity(text.len());
+    for char in text.chars() {
+        match char.is_ascii() {
+            true => lowercase.push(char),
+            false => lowercase.extend(char.to_lowercase()),
+        }
+    }
+    lowercase
 }
 
 /// The rules that decide where the first match does: all that may match, up to the first one that plainly does.
@@ -156,6 +181,8 @@ mod tests {
             ("/login/", "/login", Depends),
             ("/büro/**", "/b%c3%bcro/a", Holds),
             ("/büro/**", "/B%C3%BCro;x/a", Depends),
+            ("/büro/**", "/B%C3%9CRO/a", Depends),
+            ("/Übung/**", "/%C3%BCbung/a", Depends),
             ("/public/*", "/public/a%2Fb", Depends),
             ("/admin/**", "/administrator", Fails),
             ("/admin/**", "/", Fails),
@@ -173,6 +200,23 @@ mod tests {
         let of =
             |path| test(json!({ "regex": "/adminUsers/[0-9]+/" }), &SampleRequest::get("a", path).unwrap());
         assert_eq!(["/adminUsers/1/", "/adminusers/1", "/adminUsers/a/"].map(of), [Holds, Depends, Fails]);
+    }
+
+    #[test]
+    fn no_way_to_write_a_letter_gets_past_a_regular_expression() {
+        for (regex, path, expected) in [
+            ("/(admin|büro)/.*", "/b%c3%bcro/a", Holds),
+            ("/(admin|büro)/.*", "/büro/a", Holds),
+            ("/(admin|büro)/.*", "/B%C3%9CRO;x/a", Depends),
+            ("/(admin|büro)/.*", "/b%C3%B6ro/a", Fails),
+            ("/Übung/.*", "/%C3%BCbung/a", Depends),
+            ("/my files/.*", "/my%20files/a", Holds),
+            ("/k%C3%BCche/.*", "/küche/a", Depends),
+            (r"/a\sb", "/a%20b", Depends),
+        ] {
+            let request = SampleRequest::get("a", path).unwrap();
+            assert_eq!(test(json!({ "regex": regex }), &request), expected, "{regex} {path}");
+        }
     }
 
     #[test]

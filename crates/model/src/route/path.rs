@@ -2,6 +2,7 @@
 
 use crate::pattern::{PATTERN_BYTES_MAX, PathPattern, is_segment};
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::hir::ErrorKind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -174,14 +175,26 @@ impl PathRegex {
     #[must_use]
     pub fn matches(&self, normal_path: &str) -> bool {
         self.regex.is_match(normal_path.as_bytes())
+            || self.decoded(normal_path).is_some_and(|path| self.regex.is_match(&path.bytes))
+    }
+
+    /// The path with its text decoded, if the expression has text that clients escape.
+    fn decoded(&self, normal_path: &str) -> Option<DecodedPath> {
+        (normal_path.contains('%') && self.text.bytes().any(is_escaped_text))
+            .then(|| DecodedPath::of(normal_path))
     }
 
     /// The named groups, with what they stand for in a path that matches.
     #[must_use]
     pub fn captures<'p>(&'p self, normal_path: &'p str) -> Vec<(&'p str, &'p str)> {
-        let Some(found) = self.regex.captures(normal_path.as_bytes()) else { return Vec::new() };
+        let decoded = self.decoded(normal_path).filter(|path| self.regex.is_match(&path.bytes));
+        let bytes = decoded.as_ref().map_or(normal_path.as_bytes(), |path| &path.bytes);
+        let Some(found) = self.regex.captures(bytes) else { return Vec::new() };
+        let offset = |at: usize| decoded.as_ref().map_or(at, |path| path.offsets[at]);
         let value = |name: &'p str| {
-            let group = found.name(name).and_then(|group| normal_path.get(group.range()));
+            let group = found
+                .name(name)
+                .and_then(|group| normal_path.get(offset(group.start())..offset(group.end())));
             (name, group.unwrap_or_default())
         };
         self.names().map(value).collect()
@@ -190,6 +203,34 @@ impl PathRegex {
     /// The names that [`Self::captures`] returns.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.regex.capture_names().flatten()
+    }
+}
+
+/// Whether clients escape this byte, although it has no meaning in a path.
+const fn is_escaped_text(byte: u8) -> bool {
+    byte == b' ' || !byte.is_ascii()
+}
+
+/// A path without the escapes of spaces and of what is not ASCII.
+struct DecodedPath {
+    bytes: Vec<u8>,
+    /// Where each byte, and the end, is in the path as it was.
+    offsets: Vec<usize>,
+}
+
+impl DecodedPath {
+    fn of(path: &str) -> Self {
+        let (mut bytes, mut offsets, mut at) = (Vec::new(), vec![0], 0);
+        while let Some(&byte) = path.as_bytes().get(at) {
+            let digits = path.get(at + 1..at + 3).filter(|_| byte == b'%');
+            let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+            let (byte, length) =
+                escaped.filter(|byte| is_escaped_text(*byte)).map_or((byte, 1), |byte| (byte, 3));
+            at += length;
+            bytes.push(byte);
+            offsets.push(at);
+        }
+        Self { bytes, offsets }
     }
 }
 
@@ -211,12 +252,16 @@ impl FromStr for PathRegex {
                 format!("a regular expression has at most {PATTERN_BYTES_MAX} bytes"),
             );
         }
-        // Paths are ASCII in their normal form. Parsed by itself first, for the position of a mistake.
+        // Paths are matched as bytes. Parsed by itself first, for the position of a mistake.
         let mut syntax = regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build();
         if let Err(error) = syntax.parse(text) {
             return match error {
                 regex_syntax::Error::Parse(error) => {
                     fault(error.span().start.offset, error.kind().to_string())
+                }
+                regex_syntax::Error::Translate(error) if *error.kind() == ErrorKind::UnicodeNotAllowed => {
+                    let what = "a class can have only ASCII: write other letters as `(ä|ö)`";
+                    fault(error.span().start.offset, what.to_owned())
                 }
                 regex_syntax::Error::Translate(error) => {
                     fault(error.span().start.offset, error.kind().to_string())
@@ -258,6 +303,15 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_regular_expression_matches_escaped_letters_and_captures_them_as_sent() {
+        let regex: PathRegex = "/(?<kind>ä|ö) (?<name>.*)".parse().unwrap();
+        let path = "/%C3%A4%20%C3%BC%2Fx";
+        assert!(regex.matches(path) && !regex.matches("/%C3%BC%20x"));
+        assert_eq!(regex.captures(path), [("kind", "%C3%A4"), ("name", "%C3%BC%2Fx")]);
+        assert!("/[äö]".parse::<PathRegex>().unwrap_err().what.contains("(ä|ö)"));
+    }
 
     #[test]
     fn segments_have_names() {
