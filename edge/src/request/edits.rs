@@ -168,7 +168,7 @@ impl ReverseRewrite {
     }
 
     fn apply(&self, fields: &mut HeaderMap) {
-        let location = fields.get(LOCATION).and_then(|value| self.location(value.to_str().ok()?));
+        let location = fields.get(LOCATION).and_then(|value| self.location(text_of(value)?));
         if let Some(location) = location.as_deref().and_then(headers::text_value) {
             fields.insert(LOCATION, location);
         }
@@ -220,7 +220,7 @@ impl ReverseRewrite {
     fn cookies(&self, cookie: &HeaderValue) -> impl Iterator<Item = HeaderValue> + use<> {
         let restored = self.cookie(cookie);
         let removal = || {
-            let (prefix, (name, rest)) = (self.prefix()?, restored.to_str().ok()?.split_once('=')?);
+            let (prefix, (name, rest)) = (self.prefix()?, text_of(&restored)?.split_once('=')?);
             let attributes = || rest.split(';').skip(1).map(str::trim);
             attributes().find(|part| part.strip_prefix("Path=") == prefix.strip_suffix('/'))?;
             let mut sent = self.sent.iter().flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
@@ -241,7 +241,7 @@ impl ReverseRewrite {
     }
 
     fn cookie(&self, cookie: &HeaderValue) -> HeaderValue {
-        let Ok(text) = cookie.to_str() else { return cookie.clone() };
+        let Some(text) = text_of(cookie) else { return cookie.clone() };
         // Browsers drop such a cookie with any other path than `/` (RFC 6265bis, section 4.1.3.2).
         let keeps_path =
             text.get(.."__Host-".len()).is_some_and(|start| start.eq_ignore_ascii_case("__Host-"));
@@ -267,6 +267,11 @@ impl ReverseRewrite {
         let restored: Vec<String> = std::iter::once(first).chain(rest).collect();
         headers::text_value(&restored.join(";")).unwrap_or_else(|| cookie.clone())
     }
+}
+
+/// Unlike `HeaderValue::to_str`, this takes text beyond ASCII, which apps write into cookies and locations.
+fn text_of(value: &HeaderValue) -> Option<&str> {
+    str::from_utf8(value.as_bytes()).ok()
 }
 
 fn host_of(authority: &str) -> &str {
@@ -324,7 +329,7 @@ pub(super) fn of_match(
     }
     let request = RequestEdits {
         fields: FieldEdits::of(&spec.request_headers, |template| filled.fill(template)),
-        path: rewrite.and_then(|rewrite| rewrite.path.as_ref()).map(|path| filled.fill(path)),
+        path: rewrite.and_then(|rewrite| rewrite.path.as_ref()).map(|path| filled.fill_uri(path)),
         host: host.and_then(|host| HeaderValue::try_from(host).ok()),
     };
     Edits { request: Some(Box::new(request)), response: Some(Box::new(response)) }
@@ -464,10 +469,11 @@ mod tests {
         for (inside, outside) in [
             ("a=b=c; Path=/v2/x; Secure", "a=b=c; Path=/shop/x; Secure"),
             ("a=b; path=/other; Domain=web.internal; HttpOnly", "a=b; path=/other; HttpOnly"),
+            ("a=Zoë; Path=/v2/x", "a=Zoë; Path=/shop/x"),
             ("a=b; Domain=example.com", "a=b; Domain=example.com"),
             ("__Host-a=b; Path=/v2/; Secure", "__Host-a=b; Path=/v2/; Secure"),
         ] {
-            assert_eq!(restore.cookie(&HeaderValue::from_static(inside)), outside);
+            assert_eq!(restore.cookie(&headers::text_value(inside).unwrap()), outside);
         }
     }
 

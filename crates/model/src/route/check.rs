@@ -233,7 +233,7 @@ impl RouteSpec {
             faults.add("rewrite.host", "it is a host name, perhaps with a port");
         }
         if rewrite.restore && rewrite.path.is_some() && self.prefixes().is_none() {
-            let what = "only a prefix can be changed back: a `match` such as \"/shop/**\", and a `path` such as \"/{rest}\"";
+            let what = "only a prefix of ASCII can be changed back: a `match` such as \"/shop/**\", and a `path` such as \"/{rest}\"";
             faults.add("rewrite.restore", what);
         }
     }

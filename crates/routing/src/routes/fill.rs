@@ -67,7 +67,8 @@ impl<'a, F: RequestAttributes> TemplateContext<'a, F> {
     }
 
     /// Like [`Self::fill`], and escapes each value for the component of the URI in which it lands.
-    fn fill_uri(&self, template: &Template) -> String {
+    #[must_use]
+    pub fn fill_uri(&self, template: &Template) -> String {
         let mut uri = String::new();
         for part in template.parts() {
             let (text, escaped) = match part {

@@ -277,8 +277,10 @@ fn prefixes_come_back(platform: &Platform) {
     deploy(
         platform,
         "[[host]]\n[[host.route]]\nmatch = { path = \"/shop/**\" }\nto = \"web\"\n\
-         rewrite = { path = \"/{rest}\", host = \"inside.example\", restore = true }\n",
+         rewrite = { path = \"/{rest}\", host = \"inside.example\", restore = true }\n\
+         [[host.route]]\nmatch = { regex = \"/bücher/(?<id>.*)\" }\nto = \"web\"\nrewrite = { path = \"/à/{id}\" }\n",
     );
+    assert_eq!(curl(platform, "/b%C3%BCcher/%C3%A9").run().json()["path"], "/%C3%A0/%C3%A9");
     let answer = curl(platform, "/shop/a/b?c=d").run();
     let said = answer.json();
     assert_eq!(
