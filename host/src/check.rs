@@ -15,6 +15,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 /// How long after its start a program is not yet reported to listen on another port: it may open other ports first.
@@ -188,7 +189,7 @@ impl Target {
             if self.network.is_none() {
                 self.is_own().await?;
             }
-            let stream = match self.connect().await {
+            let mut stream = match self.connect().await {
                 Ok(stream) => stream,
                 Err(cause) => return Err(self.refused(cause).await),
             };
@@ -197,6 +198,8 @@ impl Target {
                 CheckKind::Grpc { service } => client::grpc(stream, port, service).await,
                 CheckKind::Tcp if self.awaits_accept => {
                     late = CheckError::NotAccepted(port);
+                    // With `TCP_DEFER_ACCEPT`, as Unicorn sets it, a silent connection does not enter the backlog.
+                    let _reset = stream.shutdown().await;
                     self.until_accept().await;
                     Ok(())
                 }

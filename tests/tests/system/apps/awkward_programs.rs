@@ -31,8 +31,9 @@ fn a_server_that_opens_its_port_before_it_fails_to_load_replaces_nothing() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     platform.deploy(&shell(&platform, "files", &format!("exec {}", file_server())));
     let before = platform.instance_ids("files");
-    // It outlasts `min_healthy_time`.
-    let script = "import socket, sys, time; s = socket.create_server((\"127.0.0.1\", int(sys.argv[1]))); time.sleep(9); sys.exit(3)";
+    // It outlasts `min_healthy_time`. Like Unicorn, it has the kernel hold back connections until they send something.
+    let script = "import socket, sys, time; s = socket.create_server((\"127.0.0.1\", int(sys.argv[1]))); \
+        s.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1); time.sleep(9); sys.exit(3)";
     let folder = shell(&platform, "files", &format!("exec {} -c '{script}' $PORT", python()));
     let output = platform.atoll().run_in(&folder, &["deploy"]);
     assert!(output.code != 0 && output.stderr.contains("has not accepted a connection"), "{output:?}");
