@@ -51,9 +51,12 @@ pub(super) fn note(BackupView { id, warning, files, .. }: &BackupView) {
 
 /// Whether a service, by its specification as JSON, is a Redis whose latest writes may be only in its memory.
 fn has_unsaved_writes(spec: &Value) -> bool {
+    let text = spec.to_string();
+    let setting =
+        text.rsplit_once("appendonly").map(|(_, rest)| rest.trim_start_matches([' ', '"', '\'', ',', '\\']));
     database_of(spec) == Some(Database::Redis)
         && spec["backup"]["before"].get(0).is_none()
-        && !spec.to_string().contains("appendonly")
+        && !setting.is_some_and(|value| value.starts_with("yes"))
 }
 
 #[cfg(test)]
@@ -66,6 +69,8 @@ mod tests {
         assert!(has_unsaved_writes(&json!({ "run": ["redis-server"] })));
         assert!(!has_unsaved_writes(&json!({ "run": ["redis-server", "--appendonly", "yes"] })));
         assert!(!has_unsaved_writes(&json!({ "run": ["redis-server"], "backup": { "before": ["save"] } })));
+        assert!(has_unsaved_writes(&json!({ "run": ["redis-server", "--appendonly", "no"] })));
+        assert!(has_unsaved_writes(&json!({ "run": ["redis-server", "--appendonly", "$AOF"] })));
         assert!(!has_unsaved_writes(&json!({ "run": ["postgres"] })));
     }
 }
