@@ -28,11 +28,10 @@ pub(super) fn settle(draft: &mut Draft) {
 
 /// `line` has the manifest's syntax.
 fn script(line: &str, port: u16) -> Option<String> {
+    let words = Vec::from_iter(line.split_whitespace().map(|word| word.trim_matches(['"', '\''])));
     let value = |option: &str| {
-        Some({
-            let word = line.rsplit_once(&format!("{option} "))?.1.split(' ').find(|word| !word.is_empty());
-            word.unwrap_or_default().trim_matches(['"', '\''])
-        })
+        let at = words.iter().rposition(|word| word.ends_with(option))?;
+        Some(words.get(at + 1).copied().unwrap_or_default())
     };
     let saves = value("--save").is_none_or(|seconds| seconds.parse::<u32>().is_ok());
     let is_current = value("--appendonly").is_some_and(|value| value.eq_ignore_ascii_case("yes"));

@@ -54,6 +54,7 @@ fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
         ("image: redis, command: --appendonly yes --appendonly no", Some("-p 6379")),
         ("image: redis, command: --bind db --port 7000", Some("-h db -p 7000")),
         ("image: redis, command: [sh, -c, 'exec redis-server $$ARGS']", None),
+        (r#"image: redis, command: [sh, -c, "redis-server --requirepass $$PW\n"]"#, Some("AUTH=\"$$PW\"")),
         ("image: redis, command: --appendonly yes", None),
         ("image: redis, command: [redis-server, --save, '']", None),
         ("image: redis, command: redis-server /etc/redis.conf", None),
