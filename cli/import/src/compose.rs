@@ -168,7 +168,7 @@ fn read_project(
             notes.lost(draft.service.line, &draft.key, what);
         }
         commands::finish(draft, &project.variables.secrets, notes);
-        redis_backup::settle(draft);
+        redis_backup::settle(draft, notes);
     }
     order::keep_dependencies(&mut drafts);
     let start_first = order::start_first(&drafts, notes);

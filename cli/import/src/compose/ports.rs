@@ -45,7 +45,7 @@ const NOT_HTTP: &[u16] = &[
     21, 22, 23, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1025, 1521, 1883, 1935, 2222, 5005,
     5044, 5222, 5900, 6380, 7777, 8443, 8883, 9229, 25565, 25575, 27015, 50051,
 ];
-const REDIS_PORT: u16 = 6379;
+pub(super) const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 /// Maximum number of ports that are taken from a range: as many as a manifest can name.
 const RANGE_MAX: usize = atoll_model::spec::port::PORTS_MAX + 1;

@@ -55,13 +55,21 @@ fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
         ("image: redis, command: --bind db --port 7000", Some("-h db -p 7000")),
         ("image: redis, command: [sh, -c, 'exec redis-server $$ARGS']", None),
         (r#"image: redis, command: [sh, -c, "redis-server --requirepass $$PW\n"]"#, Some("AUTH=\"$$PW\"")),
+        ("image: redis, command: [redis-server, --rename-command, CONFIG, '']", Some("-p 6379")),
+        ("image: redis, command: [redis-server, --requirepass, '', --bind, 0.0.0.0]", Some("-h 0.0.0.0")),
+        (r#"image: redis, command: [sh, -c, 'redis-server --requirepass "$${PW:?unset}"']"#, Some("$$PW")),
+        ("image: redis, command: --port 0 --unixsocket /tmp/r.sock", Some("-s /tmp/r.sock")),
+        ("image: redis, command: [redis-server, --rename-command, BGSAVE, '']", None),
         ("image: redis, command: --appendonly yes", None),
         ("image: redis, command: [redis-server, --save, '']", None),
         ("image: redis, command: redis-server /etc/redis.conf", None),
         ("image: redis, tmpfs: /data", None),
         ("image: 'postgres:17'", None),
     ] {
-        let (manifest, _) = deployed(&format!("services: {{ db: {{ {settings} }} }}"), &[]);
+        let (manifest, import) = deployed(&format!("services: {{ db: {{ {settings} }} }}"), &[]);
+        let is_unknown = [".conf", "$$ARGS", "BGSAVE"].iter().any(|sign| settings.contains(sign));
+        let has_note = import.notes.iter().any(|note| note.what.contains("last snapshot"));
+        assert_eq!(has_note, is_unknown, "{settings}");
         let script = service(&manifest, "db").backup.before.last();
         assert_eq!(script.is_some(), expected.is_some(), "{settings}");
         assert!(script.zip(expected).is_none_or(|(script, part)| script.contains(part)), "{script:?}");
