@@ -5,6 +5,7 @@
 pub(crate) mod check;
 mod matcher;
 mod path;
+mod regex_forms;
 mod retry;
 mod shadow;
 mod template;

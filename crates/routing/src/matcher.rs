@@ -28,13 +28,13 @@ impl Matcher {
     #[must_use]
     pub fn new(matched: &RouteMatch) -> Self {
         let loose = |path: &RoutePath| {
-            folded(lowercase_text(path.as_str()).into()).parse().unwrap_or_else(|_| path.clone())
+            folded(folded_text(path.as_str()).into()).parse().unwrap_or_else(|_| path.clone())
         };
         Self {
             path: matched.path.clone(),
             regex: matched.regex.clone(),
             loose_regex: matched.regex.as_ref().map(|regex| {
-                format!("(?i){}", lowercase_text(regex.as_str())).parse().unwrap_or_else(|_| regex.clone())
+                folded_text(regex.as_str()).parse::<PathRegex>().as_ref().unwrap_or(regex).lenient()
             }),
             loose: matched.path.as_ref().map(loose),
             methods: RouteMatch { methods: matched.methods.clone(), ..RouteMatch::default() }.test(),
@@ -75,9 +75,11 @@ impl Matcher {
                     .as_ref()
                     .is_none_or(|regex| regex.matches(&path) || regex.matches(&format!("{path}/")))
         };
-        let loosely =
-            |path: &str| fits_loosely(path) || other_spellings(path).iter().any(|path| fits_loosely(path));
         let others = other_readings(path);
+        let is_plain = others.is_empty() && path.is_ascii();
+        let loosely = |path: &str| {
+            fits_loosely(path) || (!is_plain && other_spellings(path).iter().any(|path| fits_loosely(path)))
+        };
         let readings = || [path].into_iter().chain(others.iter().map(String::as_str));
         if readings().all(plainly) {
             Outcome::Holds
@@ -105,16 +107,18 @@ fn other_spellings(path: &str) -> Vec<String> {
     if decoded.is_ascii() && !decoded.contains(' ') {
         return Vec::new();
     }
-    let lowercase = lowercase_text(&decoded);
+    let lowercase = folded_text(&decoded);
     vec![reescaped(decoded.into_owned()), reescaped(lowercase.clone()), lowercase]
 }
 
-/// Writes the letters beyond ASCII in lower case. Those of ASCII may be syntax, as in `\D`.
-fn lowercase_text(text: &str) -> String {
+/// Writes the letters beyond ASCII in lower case, and such digits as `0`: Python reads them as numbers. ASCII may be
+/// syntax, as in `\D`.
+fn folded_text(text: &str) -> String {
     let mut lowercase = String::with_capacity(text.len());
     for char in text.chars() {
         match char.is_ascii() {
             true => lowercase.push(char),
+            false if char.is_numeric() => lowercase.push('0'),
             false => lowercase.extend(char.to_lowercase()),
         }
     }
@@ -212,6 +216,13 @@ mod tests {
             ("/Übung/.*", "/%C3%BCbung/a", Depends),
             ("/my files/.*", "/my%20files/a", Holds),
             ("/k%C3%BCche/.*", "/küche/a", Depends),
+            (r"/users/\w+/edit", "/users/j%C3%B6rg/edit", Depends),
+            (r"/büro/\w+", "/B%C3%BCro/m%C3%BCller", Depends),
+            ("/docs/[^/]{2}/a", "/docs/%C3%A4b/a", Depends),
+            (r"/orders/\d+", "/orders/%D9%A3", Depends),
+            (r"/orders/\d+", "/orders/%C3%A4", Fails),
+            ("/(ä|ö)/a", "/%C3%96/A", Depends),
+            ("/[a-z]{2}/a", "/%C3%A4b/a", Fails),
             (r"/a\sb", "/a%20b", Depends),
         ] {
             let request = SampleRequest::get("a", path).unwrap();

@@ -1,8 +1,9 @@
 //! Paths that a route takes: patterns with captures, and regular expressions.
 
+use super::regex_forms;
 use crate::pattern::{PATTERN_BYTES_MAX, PathPattern, is_segment};
 use regex::bytes::{Regex, RegexBuilder};
-use regex_syntax::hir::ErrorKind;
+use regex_syntax::hir::{ErrorKind, Hir};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -178,6 +179,24 @@ impl PathRegex {
             || self.decoded(normal_path).is_some_and(|path| self.regex.is_match(&path.bytes))
     }
 
+    /// Some paths that the expression matches, with each of its first alternatives.
+    #[must_use]
+    pub fn samples(&self) -> Vec<String> {
+        parse(&self.text, false).map(|syntax| regex_forms::samples(&syntax)).unwrap_or_default()
+    }
+
+    /// The expression as an app's router may read it: without the case of ASCII, and with classes that take a whole
+    /// character where they take any letter. It is compared with paths that have no escapes of such characters.
+    #[must_use]
+    pub fn lenient(&self) -> Self {
+        let widened = parse(&self.text, true).ok().map(regex_forms::widened);
+        let regex = widened.and_then(|syntax| {
+            // Every class may have become three.
+            RegexBuilder::new(&format!("^(?:{syntax})$")).size_limit(8 * REGEX_BYTES_MAX).build().ok()
+        });
+        Self { text: self.text.clone(), regex: regex.unwrap_or_else(|| self.regex.clone()) }
+    }
+
     /// The path with its text decoded, if the expression has text that clients escape.
     fn decoded(&self, normal_path: &str) -> Option<DecodedPath> {
         (normal_path.contains('%') && self.text.bytes().any(is_escaped_text))
@@ -204,6 +223,11 @@ impl PathRegex {
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.regex.capture_names().flatten()
     }
+}
+
+fn parse(text: &str, ignores_case: bool) -> Result<Hir, Box<regex_syntax::Error>> {
+    let mut builder = regex_syntax::ParserBuilder::new();
+    builder.unicode(false).utf8(false).case_insensitive(ignores_case).build().parse(text).map_err(Box::new)
 }
 
 /// Whether clients escape this byte, although it has no meaning in a path.
@@ -253,9 +277,8 @@ impl FromStr for PathRegex {
             );
         }
         // Paths are matched as bytes. Parsed by itself first, for the position of a mistake.
-        let mut syntax = regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build();
-        if let Err(error) = syntax.parse(text) {
-            return match error {
+        if let Err(error) = parse(text, false) {
+            return match *error {
                 regex_syntax::Error::Parse(error) => {
                     fault(error.span().start.offset, error.kind().to_string())
                 }
