@@ -11,7 +11,7 @@ use crate::state::world::World;
 use atoll_api_types::protection::{EdgeProtectionView, LimitBound};
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::{LimitRule, LimitScope};
-use atoll_model::route::{RouteMatch, RoutePath};
+use atoll_model::route::{PathRegex, RouteMatch, RouteSpec, Variable};
 use atoll_model::{HostSpec, Role};
 use atoll_routing::limit::Bucket;
 use atoll_wire::node::ProtectionStats;
@@ -91,25 +91,54 @@ pub(in crate::api) fn bypassed_rules(app: &CompiledApp) -> Vec<String> {
                     && rule.regex.as_ref().is_none_or(|regex| regex.matches(path))
             })
         };
+        let patterns =
+            rules.iter().filter_map(|rule| rule.path.as_ref()).map(|path| path.as_str().to_owned());
+        let samples = rules.iter().filter_map(|rule| rule.regex.as_ref()).flat_map(PathRegex::samples);
+        let guarded = Vec::from_iter(patterns.chain(samples));
         for route in &host.routes {
-            let Some((outside, inside)) = route.prefixes() else { continue };
-            // A rule below the route's own prefix is meant for what clients write.
-            let paths = rules.iter().filter_map(|rule| rule.path.as_ref()).map(RoutePath::as_str);
-            for guarded in paths.filter(|path| outside == "/" || !path.starts_with(outside)) {
-                let Some(open) = guarded.strip_prefix(inside).map(|rest| format!("{outside}{rest}")) else {
-                    continue;
-                };
+            let rewrites = sample_rewrites(route, &guarded);
+            for (open, guarded) in rewrites.iter().filter(|(open, to)| !is_covered(open) && is_covered(to)) {
                 let warning = format!(
                     "route `{}` rewrites `{open}` to `{guarded}`, past the rules for that path: add the same for `{open}`",
                     route.shown_name()
                 );
-                if !is_covered(&open) && !warnings.contains(&warning) {
+                if !warnings.contains(&warning) {
                     warnings.push(warning);
                 }
             }
         }
     }
     warnings
+}
+
+/// Paths that a route takes, each with the path that the instance gets. Among the latter are those of `guarded` to which
+/// a replaced prefix leads.
+fn sample_rewrites(route: &RouteSpec, guarded: &[String]) -> Vec<(String, String)> {
+    let Some(template) = route.rewrite.as_ref().and_then(|rewrite| rewrite.path.as_ref()) else {
+        return Vec::new();
+    };
+    if let Some((outside, inside)) = route.prefixes() {
+        // A rule below the route's own prefix is meant for what clients write.
+        let paths = guarded.iter().filter(|path| outside == "/" || !path.starts_with(outside));
+        let rests = paths.filter_map(|path| path.strip_prefix(inside)).chain(["**"]);
+        return rests.map(|rest| (format!("{outside}{rest}"), format!("{inside}{rest}"))).collect();
+    }
+    let paths = match &route.matched.regex {
+        Some(regex) => regex.samples(),
+        None => vec![route.matched.path_text().to_owned()],
+    };
+    let rewrite = |path: String| {
+        let captures = route.matched.captures(&path);
+        let rewritten = template.fill(|variable| match variable {
+            Variable::RequestPath => path.as_str().into(),
+            Variable::Capture(name) => {
+                captures.iter().find(|(known, _)| *known == &**name).map_or("", |(_, value)| *value).into()
+            }
+            _ => "x".into(),
+        });
+        (path, rewritten)
+    };
+    paths.into_iter().map(rewrite).collect()
 }
 
 /// The platform's names for an app that no rule protects, although others of its domains have rules. It is easy to
@@ -137,8 +166,9 @@ mod tests {
     #[test]
     fn a_rewrite_past_a_rule_gets_a_warning() {
         let warnings = |rewritten: &str, guarded: &[&str]| {
-            let rule = |path| {
-                format!("[[host.access]]\nmatch = {{ path = \"{path}\" }}\nallow = [\"10.0.0.0/8\"]\n")
+            let rule = |path: &&str| {
+                let key = if path.contains(['(', '.']) { "regex" } else { "path" };
+                format!("[[host.access]]\nmatch = {{ {key} = \"{path}\" }}\nallow = [\"10.0.0.0/8\"]\n")
             };
             let text = format!(
                 "manifest = 1\napp = \"shop\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [\"./web\"]\n[[host]]\n{}\
@@ -154,5 +184,14 @@ mod tests {
         assert_eq!(warnings("/{rest}", &["/admin/**", "/v2/admin/**"]), [""; 0]);
         assert_eq!(warnings("/{rest}", &["/admin/**", "/v2/**"]), [""; 0]);
         assert_eq!(warnings("/shop/{rest}", &["/admin/**"]), [""; 0]);
+        for (rewritten, guarded, expected) in [
+            ("/{rest}", "/(admin|büro)/.+", "`/v2/büro/x` to `/büro/x`"),
+            ("/admin/tools/{rest}", "/admin/**", "`/v2/**` to `/admin/tools/**`"),
+            ("/admin/report", "/admin/.*", "`/v2/**` to `/admin/report`"),
+        ] {
+            let found = warnings(rewritten, &[guarded]);
+            assert!(found.iter().any(|one| one.contains(expected)), "{found:?}");
+        }
+        assert_eq!(warnings("/{rest}", &["(/v2)?/admin/.*"]), [""; 0]);
     }
 }
