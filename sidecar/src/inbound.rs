@@ -195,7 +195,7 @@ impl Inbound {
         self.adaptive.borrow().as_ref().map(|limit| limit.status()).unwrap_or_default()
     }
 
-    fn pending(&self, exchange: &mut Exchange) -> PendingRequest {
+    fn pending(&self, exchange: &mut Exchange, kind: PayloadKind) -> PendingRequest {
         let cohort = exchange.request.headers().get(headers::COHORT);
         let cohort = cohort.and_then(|cohort| cohort.to_str().ok()?.parse().ok());
         let body = exchange.request.body_mut();
@@ -206,6 +206,7 @@ impl Inbound {
             path_bucket: outcomes::path_bucket(exchange.request.uri().path()),
             download: None,
             may_stall: true,
+            is_byte_stream: kind == PayloadKind::Bytes,
         })
     }
 
@@ -471,12 +472,13 @@ impl Handler for Inbound {
     fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
         async move {
             let asked = LoggedRequest::of(exchange.request.headers());
-            let (is_query, pending) = (PayloadKind::is_query(&exchange.request), self.pending(&mut exchange));
+            let kind = PayloadKind::of(exchange.request.method(), exchange.request.headers());
+            let pending = self.pending(&mut exchange, kind);
             let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
             let mut answered = self.forward(&mut exchange).await;
             HopSpan::follow(span, &mut answered, 1);
             let mut response = match answered {
-                Ok(response) if is_query => {
+                Ok(response) if kind.is_query() => {
                     pending.ignore();
                     response
                 }

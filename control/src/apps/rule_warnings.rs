@@ -25,6 +25,7 @@ pub(crate) fn of_deploy(
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
     warnings.extend(replaced.iter().filter_map(untested_settings));
+    warnings.extend(replaced.iter().filter_map(opaque_release));
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
@@ -63,14 +64,29 @@ pub(crate) fn opaque_port((name, spec): (&ServiceName, &ServiceSpec)) -> Option<
 
 /// Warns of settings that proxies have once for each service, and so only get when a release is promoted.
 fn untested_settings(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
-    let ServiceSpec { limits, balance, traffic, allow, .. } = ServiceSpec::clone(new);
-    let keys = ServiceSpec { limits, balance, traffic, allow, ..old.clone() }.changed_keys(old);
+    let ServiceSpec { limits, balance, traffic, allow, listeners, .. } = ServiceSpec::clone(new);
+    let keys = ServiceSpec { limits, balance, traffic, allow, listeners, ..old.clone() }.changed_keys(old);
     (starts_release(service, new) && !keys.is_empty()).then(|| {
         format!(
             "the release of `{}` does not test the change of `{}`, which applies only after its promotion: deploy \
              that change by itself, and watch it",
             service.cluster.service,
             keys.join("`, `")
+        )
+    })
+}
+
+/// Warns that a release's analysis sees little of a service that does not speak HTTP.
+fn opaque_release(Replacement { service, new, .. }: &Replacement<'_>) -> Option<String> {
+    let limit = match new.protocol {
+        Protocol::Udp => "can't judge datagrams",
+        Protocol::Tcp => "notices only connections that the new revision refuses, or ends without a reply",
+        _ => return None,
+    };
+    starts_release(service, new).then(|| {
+        format!(
+            "the release of `{}` {limit}: to judge its replies yourself, use `promote = \"manual\"`",
+            service.cluster.service
         )
     })
 }

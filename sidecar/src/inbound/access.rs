@@ -72,7 +72,7 @@ pub(super) fn authorize_request(
     if !only(&head.headers, &headers::CLUSTER).is_some_and(|asked| asked.split('/').eq(own)) {
         return Err(DenyCause::Cluster);
     }
-    let carried = PayloadKind::by(head);
+    let carried = PayloadKind::of(&head.method, &head.headers);
     let (port, protocol) = match head.headers.get(headers::PORT) {
         None => (InboundPort::Main, serving.protocol),
         Some(asked) => {
@@ -162,13 +162,13 @@ pub(super) enum PayloadKind {
 
 impl PayloadKind {
     /// Whether a request is a question to the sidecar, and so says nothing about the program.
-    pub(super) fn is_query<B>(request: &http::Request<B>) -> bool {
-        request.method() == http::Method::OPTIONS && request.headers().contains_key(headers::PROTOCOL)
+    pub(super) fn is_query(self) -> bool {
+        matches!(self, Self::Probe | Self::PortQuery { .. })
     }
 
-    fn by(head: &request::Parts) -> Self {
-        match only(&head.headers, &headers::PROTOCOL) {
-            Some("tcp") if head.method == http::Method::OPTIONS => Self::Probe,
+    pub(super) fn of(method: &http::Method, fields: &HeaderMap) -> Self {
+        match only(fields, &headers::PROTOCOL) {
+            Some("tcp") if method == http::Method::OPTIONS => Self::Probe,
             Some(headers::TCP_PORT_QUERY) => Self::PortQuery { is_udp: false },
             Some(headers::UDP_PORT_QUERY) => Self::PortQuery { is_udp: true },
             Some("tcp") => Self::Bytes,

@@ -57,6 +57,8 @@ pub(super) struct RequestState {
     pub path_bucket: usize,
     /// False once it has stalled, or if waiting is its purpose.
     pub may_stall: bool,
+    /// Whether it carries a TCP connection.
+    pub is_byte_stream: bool,
 }
 
 impl RequestState {
@@ -70,6 +72,22 @@ impl RequestState {
             Some(download) if download.ended() || self.is_uploading() => Duration::ZERO,
             Some(download) => download.starved_for(),
         }
+    }
+
+    /// Whether the instance has not finished its response.
+    fn has_broken_off(&self) -> bool {
+        let Some(download) = &self.download else { return false };
+        let has_failed = download.failed() == Some(Side::Upstream);
+        if !self.is_byte_stream {
+            return has_failed && !self.is_uploading();
+        }
+        // A connection may end in any way once it has had a reply, or has lasted: not every protocol has replies.
+        let is_request_open =
+            self.is_uploading() && self.upload.as_ref().is_some_and(|upload| upload.bytes() > 0);
+        download.bytes() == 0
+            && self.upload.as_ref().is_none_or(|upload| upload.failed().is_none())
+            && (has_failed || (download.ended() && is_request_open))
+            && self.started.elapsed() < STALL
     }
 
     /// While the client still sends, as on a WebSocket, it may be the cause of a wait or a reset.
@@ -145,10 +163,11 @@ impl PendingRequest {
         let mut requests = self.outcomes.requests.borrow_mut();
         let request = &mut requests[self.key];
         self.outcomes.update(request, |counts| counts.responses.answered(request.wait(), false));
-        // Byte streams and datagrams have no timings, and may end with a reset.
+        request.may_stall &= !request.is_byte_stream;
+        // Datagrams have no timings, and their flows may end with a reset.
         if response.body().is_buffered()
             || !response.status().is_success()
-            || !response.headers().contains_key(HOPS)
+            || !(request.is_byte_stream || response.headers().contains_key(HOPS))
         {
             request.may_stall = false;
             return;
@@ -165,9 +184,7 @@ impl PendingRequest {
 impl Drop for PendingRequest {
     fn drop(&mut self) {
         let mut request = self.outcomes.requests.borrow_mut().remove(self.key);
-        if request.download.as_ref().and_then(ByteCount::failed) == Some(Side::Upstream)
-            && !request.is_uploading()
-        {
+        if request.has_broken_off() {
             self.outcomes.update(&request, |counts| counts.responses.broke_off());
         } else {
             self.outcomes.count_stall(&mut request, CANCELLED_STALL);
