@@ -11,6 +11,8 @@ mod room;
 pub use control::{EtcdRole, EtcdSeat};
 pub use network::{Probe, ProbedPort, examine_paths};
 
+pub use node::PORT_RECORD_PREFIX;
+
 use crate::finding::grade;
 use crate::words::{counted, expiry, listed};
 use crate::{Check, Finding, Report};

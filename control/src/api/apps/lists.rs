@@ -98,6 +98,8 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             Some(format!("{effect} waits for job {}; {}", job.id, fencing::unconfirmed_stop(&host)))
         };
         warnings.extend(jobs.iter().filter_map(blocker));
+        let listeners = spec.map_or(&[][..], |spec| &spec.listeners);
+        warnings.extend(crate::apps::closed_ports::warnings(&world, &service.cluster.service, listeners));
         let unplaced =
             regions.iter().filter(|(_, counts)| has_jobs || counts.healthy < counts.wanted as usize);
         warnings.extend(

@@ -20,7 +20,7 @@ use crate::state::attach::AttachedNodes;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision,
-    SeedingPhase, Service, VolumeSet,
+    SeedingPhase, Service, ServiceChange, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::{NodeSeen, World};
@@ -54,6 +54,8 @@ const STORE_RETRY: Duration = Duration::from_millis(500);
 const SITE_BYTES_PER_MS: u64 = 250;
 /// How long a deploy waits for the ACME CA, ms.
 const CERTIFICATE_WAIT_MS: u64 = 10_000;
+/// How long a deploy waits for the edges to report on its ports, ms.
+const PORT_WAIT_MS: u64 = 5_000;
 
 /// Places, drains and removes instances until they match the store.
 #[derive(Debug)]
@@ -328,7 +330,8 @@ impl Reconciler {
         let served = domains.is_empty() || missing.is_empty();
         let behind = hosts_behind(deploy, situation.world);
         if served && behind.is_empty() {
-            return Some(Step::Finish(deploy.org.clone(), deploy.id.clone()));
+            let finish = Step::Finish(deploy.org.clone(), deploy.id.clone());
+            return (!self.awaits_ports(deploy, situation)).then_some(finish);
         }
         if situation.memory.watched_for(deploy.state_ms, situation.now_ms)
             > situation.timing.serve_deadline_ms + self.site_bytes(deploy) / SITE_BYTES_PER_MS
@@ -364,6 +367,21 @@ impl Reconciler {
             edges.ask(&self.attached, deploy, domains, missing);
         }
         None
+    }
+
+    /// Whether an edge has yet to report on the ports of a deploy, which warns of those that are closed.
+    fn awaits_ports(&self, deploy: &Deploy, situation: &Situation<'_>) -> bool {
+        let mut edges = situation.world.alive_with(Role::Edge);
+        let has_ports = |(name, change): (&ServiceName, &ServiceChange)| {
+            let cluster =
+                ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: name.clone() };
+            let revision =
+                change.to.as_ref().and_then(|id| self.store.get::<Revision>(RevisionKey(&cluster, id)));
+            revision.is_some_and(|revision| !revision.spec.listeners.is_empty())
+        };
+        situation.memory.watched_for(deploy.state_ms, situation.now_ms) < PORT_WAIT_MS
+            && edges.any(|(_, seen)| seen.facts.applied_version < deploy.version)
+            && deploy.services.iter().any(has_ports)
     }
 
     fn report(&self, desired: &DesiredState, situation: &Situation<'_>, edges: &Edges) {

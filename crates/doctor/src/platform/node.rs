@@ -7,7 +7,7 @@ use crate::{Check, Finding, machine, roles};
 use atoll_model::Role;
 
 /// Edges report ports that they can't open among the records, with this prefix.
-const PORT: &str = "port/";
+pub const PORT_RECORD_PREFIX: &str = "port/";
 
 impl Node {
     pub(super) fn examine(&self, platform: &Platform, usual_ahead_ms: i64) -> Vec<Finding> {
@@ -124,7 +124,7 @@ impl Node {
             .facts
             .apply_errors
             .iter()
-            .filter(|one| !one.record.starts_with(PORT) && roles::role_of(one).is_none());
+            .filter(|one| !one.record.starts_with(PORT_RECORD_PREFIX) && roles::role_of(one).is_none());
         let refused: Vec<_> = refused.map(|one| format!("{} ({})", one.record, one.error)).collect();
         if refused.is_empty() {
             return Check::Records.pass(&self.name);
@@ -135,7 +135,7 @@ impl Node {
     }
 
     fn ports(&self) -> Finding {
-        let closed = self.facts.apply_errors.iter().filter(|one| one.record.starts_with(PORT));
+        let closed = self.facts.apply_errors.iter().filter(|one| one.record.starts_with(PORT_RECORD_PREFIX));
         let closed: Vec<_> = closed.map(|one| &one.error).collect();
         if closed.is_empty() {
             return Check::Port.pass(&self.name);

@@ -160,9 +160,83 @@ fn services_have_ports_at_the_edges() {
     let said = format!("{} {}", refused.stdout, refused.stderr);
     assert!(said.contains(&format!("port {cache} of the edges belongs to globex/data/cache")), "{said}");
     fs::write(other.join("atoll.toml"), redis_of(taken)).unwrap();
-    platform.deploy(&other);
+    let warning = format!("port {taken} does not lead to `cache` at ");
+    let deployed = platform.atoll().run_in(&other, &["deploy"]).expect_code(0);
+    assert!(deployed.stderr.contains(&warning), "{deployed:?}");
+    let status = platform.atoll().run_in(&other, &["status"]);
+    assert!(status.stderr.contains(&warning), "{status:?}");
     let shown = || platform.operator().run(&["nodes", "-o", "json"]).stdout;
     wait_until("the edge says so", SOON, || shown().contains(&format!("port/{taken}")));
     drop(blocked);
     wait_until("the edge has it", SOON, || redis(at(0, taken), &["PING"]) == "PONG");
+}
+
+/// A manifest with one service, `server`, whose lines come first.
+fn one_service(run: &str, more: &str) -> String {
+    "manifest = 1\napp = \"data\"\n[regions]\ncdg = { min = 1 }\n".to_owned() + &service("server", run, more)
+}
+
+#[test]
+fn a_new_port_does_not_reach_the_revision_without_its_password() {
+    require!("basics", "redis");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let run = |options: &str| {
+        format!(r#"["sh", "-c", "exec redis-server --port $PORT --protected-mode no {options}"]"#)
+    };
+    platform.deploy(&platform.manifest("data", &one_service(&run(""), "")));
+    let tcp = format!("[[tcp]]\nlisten = {port}\nto = \"server\"\n");
+    let folder = platform.manifest("data", &one_service(&run("--requirepass secret"), &tcp));
+    let address = SocketAddr::new(platform.edges()[0].https.ip(), port);
+    std::thread::scope(|scope| {
+        let deploy = scope.spawn(|| platform.deploy(&folder));
+        wait_until(
+            "the deploy has ended, and the port asks for the password",
+            Duration::from_secs(120),
+            || {
+                let answer = redis(address, &["PING"]);
+                assert_ne!(answer, "PONG");
+                deploy.is_finished() && answer.starts_with("NOAUTH")
+            },
+        );
+    });
+}
+
+#[test]
+fn a_canary_that_ends_connections_without_a_reply_is_aborted() {
+    require!("basics");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let address = SocketAddr::new(platform.edges()[0].https.ip(), port);
+    let release = || platform.atoll().run(&["release", "status", "data", "-o", "json"]).json()[0].clone();
+    let deploy = |reply: &str, steps: &str| {
+        let more = format!(
+            "release = {{ strategy = \"canary\", steps = [\"{steps}\"] }}\n[[tcp]]\nlisten = {port}\nto = \"server\"\n"
+        );
+        let folder = platform.manifest("data", &one_service(r#"["python3", "server.py"]"#, &more));
+        let program = format!(
+            "import os, socket, struct\nserver = socket.create_server(('127.0.0.1', int(os.environ['PORT'])))\n\
+             while True:\n    with server.accept()[0] as peer:\n        if peer.recv(9): {reply}\n"
+        );
+        fs::write(folder.join("server.py"), program).unwrap();
+        platform.atoll().run_in(&folder, &["deploy"]).expect_code(0).stderr
+    };
+    let call_until = |state: &str| {
+        wait_until(&format!("the release is {state}"), Duration::from_secs(90), || {
+            for _ in 0..10 {
+                let mut stream = TcpStream::connect(address).unwrap();
+                stream.set_read_timeout(Some(SOON)).unwrap();
+                let _reset = stream.write_all(b"hello").and_then(|()| stream.read(&mut [0; 9]));
+            }
+            release()["state"] == state
+        });
+    };
+    let reset = "peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', 1, 0))";
+    deploy("peer.send(b'one')", "50% 5s");
+    for failure in [reset, "pass"] {
+        let said = deploy(failure, "50% 10m");
+        assert!(said.contains("notices only connections"), "{said}");
+        call_until("aborted");
+    }
+    // After a reply, a reset is one way to end a connection.
+    deploy(&format!("peer.send(b'two'); {reset}"), "50% 8s");
+    call_until("promoted");
 }
