@@ -19,6 +19,7 @@ use atoll_wire::node::ask_cache::What;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// What an app's protections have refused, at each edge
 #[utoipa::path(get, path = "/v1/apps/{app}/protection", params(("app" = String, Path,)),
@@ -97,7 +98,9 @@ pub(in crate::api) fn bypassed_rules(app: &CompiledApp) -> Vec<String> {
         let guarded = Vec::from_iter(patterns.chain(samples));
         for route in &host.routes {
             let rewrites = sample_rewrites(route, &guarded);
-            for (open, guarded) in rewrites.iter().filter(|(open, to)| !is_covered(open) && is_covered(to)) {
+            let bypasses = rewrites.iter().filter(|(open, to)| !is_covered(open) && is_covered(to));
+            // Samples of one pattern would all say the same.
+            for (open, guarded) in bypasses.take(if route.prefixes().is_some() { usize::MAX } else { 1 }) {
                 let warning = format!(
                     "route `{}` rewrites `{open}` to `{guarded}`, past the rules for that path: add the same for `{open}`",
                     route.shown_name()
@@ -125,7 +128,7 @@ fn sample_rewrites(route: &RouteSpec, guarded: &[String]) -> Vec<(String, String
     }
     let paths = match &route.matched.regex {
         Some(regex) => regex.samples(),
-        None => vec![route.matched.path_text().to_owned()],
+        None => sample_paths(route.matched.path_text(), guarded),
     };
     let rewrite = |path: String| {
         let captures = route.matched.captures(&path);
@@ -139,6 +142,26 @@ fn sample_rewrites(route: &RouteSpec, guarded: &[String]) -> Vec<(String, String
         (path, rewritten)
     };
     paths.into_iter().map(rewrite).collect()
+}
+
+/// Paths that a pattern takes. Its wildcards get segments of the `guarded` paths, which are the likeliest to lead there.
+fn sample_paths(pattern: &str, guarded: &[String]) -> Vec<String> {
+    const VALUES_MAX: usize = 32;
+    let is_wildcard = |segment: &str| segment.starts_with(['*', '{']);
+    let segments = guarded.iter().flat_map(|path| path.split('/'));
+    let segments =
+        BTreeSet::from_iter(segments.filter(|segment| !segment.is_empty() && !is_wildcard(segment)));
+    let values = Vec::from_iter(["x", "1"].into_iter().chain(segments).take(VALUES_MAX));
+    let path = |one: &str, rest: &str| {
+        let value = |segment| match segment {
+            "**" => rest,
+            _ if is_wildcard(segment) => one,
+            fixed => fixed,
+        };
+        Vec::from_iter(pattern.split('/').map(value)).join("/")
+    };
+    let rests = &values[..if pattern.ends_with("**") { values.len() } else { 1 }];
+    values.iter().flat_map(|one| rests.iter().map(|rest| path(one, rest))).collect()
 }
 
 /// The platform's names for an app that no rule protects, although others of its domains have rules. It is easy to
@@ -187,11 +210,16 @@ mod tests {
         for (rewritten, guarded, expected) in [
             ("/{rest}", "/(admin|büro)/.+", "`/v2/büro/x` to `/büro/x`"),
             ("/admin/tools/{rest}", "/admin/**", "`/v2/**` to `/admin/tools/**`"),
-            ("/admin/report", "/admin/.*", "`/v2/**` to `/admin/report`"),
+            ("/admin/report", "/admin/.*", "`/v2/x` to `/admin/report`"),
         ] {
             let found = warnings(rewritten, &[guarded]);
             assert!(found.iter().any(|one| one.contains(expected)), "{found:?}");
         }
+        for guarded in ["/users/*/private", "/users/[0-9]+/(private)", "/users/(ann|bob)/private"] {
+            assert_eq!(warnings("/users/{rest}/private", &[guarded]).len(), 1, "{guarded}");
+        }
+        let named = sample_paths("/u/{name}/**", &["/admin/*/keys".to_owned()]);
+        assert!(named.contains(&"/u/admin/keys".to_owned()) && named.contains(&"/u/1/x".to_owned()));
         assert_eq!(warnings("/{rest}", &["(/v2)?/admin/.*"]), [""; 0]);
     }
 }

@@ -15,27 +15,12 @@ pub(super) struct Cutover {
     wanted: Specs,
     /// The rules that admit outgoing instances, by the service that they call.
     admissions: BTreeMap<ServiceName, Vec<AllowRule>>,
-    /// The edge ports that outgoing instances came with, by their service.
-    outgoing_ports: BTreeMap<ServiceName, Vec<Listener>>,
 }
 
 impl Cutover {
     pub(super) fn of(change: &Change<'_>, deploy: Option<&Deploy>) -> Self {
         let Some(deploy) = deploy else { return Self::default() };
-        let cluster = |service: &ServiceName| cluster_of(deploy, service);
-        let sides =
-            deploy.services.keys().filter_map(|name| Some((name, outgoing(change, deploy, &cluster(name))?)));
-        let sides = Vec::from_iter(sides);
-        let ports = |(name, side): &(&ServiceName, Side)| {
-            // An aborted release gets no traffic, so its ports don't matter.
-            (*side == Side::From || deploy.state == DeployState::RolledBack).then_some(())?;
-            Some(((*name).clone(), spec_at(change, deploy, name, *side)?.listeners))
-        };
-        let mut cutover = Self {
-            admissions: admissions(change, deploy, &sides),
-            outgoing_ports: sides.iter().filter_map(ports).collect(),
-            ..Self::default()
-        };
+        let mut cutover = Self { admissions: admissions(change, deploy), ..Self::default() };
         if deploy.state == DeployState::Running {
             cutover.previous = previous_specs(change, &deploy.org, &deploy.app, deploy);
             cutover.wanted = specs_after(change, &deploy.org, &deploy.app, Some(deploy));
@@ -60,9 +45,6 @@ impl Cutover {
                 spec.listeners.push(listener.clone());
             }
         }
-        if let Some(outgoing) = self.outgoing_ports.get(name) {
-            spec.listeners.retain_mut(|listener| confine(listener, outgoing));
-        }
         // Without rules, all services of the app may call, and a first rule would end that.
         if !spec.allow.is_empty() {
             let admissions = self.admissions.get(name).into_iter().flatten();
@@ -72,47 +54,31 @@ impl Cutover {
     }
 }
 
-/// Limits a port to the clients that `outgoing` ports let in, and returns whether any are left. The password that a
-/// public port needs may come with the same deploy, and outgoing instances would serve without it.
-fn confine(listener: &mut Listener, outgoing: &[Listener]) -> bool {
-    let alike =
-        outgoing.iter().filter(|old| (old.udp, &old.target_port) == (listener.udp, &listener.target_port));
-    let is_as_wide = |old: &&Listener| old.advertise.is_none() || old.advertise == listener.advertise;
-    let Some(old) = alike.max_by_key(is_as_wide) else { return false };
-    if !is_as_wide(&old) {
-        listener.advertise.clone_from(&old.advertise);
-    }
-    true
-}
-
-fn cluster_of(deploy: &Deploy, service: &ServiceName) -> ClusterName {
-    ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: service.clone() }
-}
-
-/// A service's specification on one side of a deploy, if the deploy changes it.
-fn spec_at(change: &Change<'_>, deploy: &Deploy, service: &ServiceName, side: Side) -> Option<ServiceSpec> {
-    let revisions = deploy.services.get(service).filter(|one| one.from != one.to)?;
-    let id = if side == Side::From { &revisions.from } else { &revisions.to };
-    Some(change.get::<Revision>(RevisionKey(&cluster_of(deploy, service), id.as_ref()?))?.spec)
-}
-
 fn is_covered(rule: &AllowRule, rules: &[AllowRule]) -> bool {
     let covers = |other: &AllowRule| rule.from.iter().all(|from| other.from.contains(from));
     rules.iter().any(|other| (&other.http, &other.grpc) == (&rule.http, &rule.grpc) && covers(other))
 }
 
 /// Instances that a deploy or its undoing replaces serve until their successors do, with the rules that they came with.
-fn admissions(
-    change: &Change<'_>,
-    deploy: &Deploy,
-    outgoing: &[(&ServiceName, Side)],
-) -> BTreeMap<ServiceName, Vec<AllowRule>> {
-    let cluster = |service: &ServiceName| cluster_of(deploy, service);
+fn admissions(change: &Change<'_>, deploy: &Deploy) -> BTreeMap<ServiceName, Vec<AllowRule>> {
+    let cluster = |service: &ServiceName| ClusterName {
+        org: deploy.org.clone(),
+        app: deploy.app.clone(),
+        service: service.clone(),
+    };
+    let outgoing =
+        deploy.services.keys().filter_map(|name| Some((name, outgoing(change, deploy, &cluster(name))?)));
+    let outgoing = Vec::from_iter(outgoing);
     let mut admissions: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for side in [Side::From, Side::To] {
         let callers = Vec::from_iter(outgoing.iter().filter(|(_, its)| *its == side).map(|(name, _)| *name));
-        for called in deploy.services.keys().filter(|_| !callers.is_empty()) {
-            let Some(spec) = spec_at(change, deploy, called, side) else { continue };
+        for (called, revisions) in
+            deploy.services.iter().filter(|(_, one)| one.from != one.to && !callers.is_empty())
+        {
+            let id = if side == Side::From { &revisions.from } else { &revisions.to };
+            let revision =
+                id.as_ref().and_then(|id| change.get::<Revision>(RevisionKey(&cluster(called), id)));
+            let Some(Revision { spec, .. }) = revision else { continue };
             let everything = AllowRule { from: Vec::new(), http: Vec::new(), grpc: Vec::new() };
             for rule in spec.allow.iter().chain(spec.allow.is_empty().then_some(&everything)) {
                 let is_listed = |caller: &&&ServiceName| {
@@ -256,46 +222,6 @@ mod tests {
             assert_eq!(platform.ended(&answer).await, "done");
             assert_eq!(owners(&platform), ["default/shop/next"]);
         }
-    }
-
-    #[tokio::test]
-    async fn a_port_lets_nobody_new_reach_outgoing_instances() {
-        let port = |more: Value| {
-            let mut port = json!({ "name": "main", "port": 20020 });
-            port.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            json!([port])
-        };
-        let published = |platform: &Platform| {
-            let clusters = desired::<record::Cluster>(platform, Kind::CLUSTER);
-            clusters.into_values().find(|one| one.name.ends_with("/db")).unwrap().listeners
-        };
-        let db = |listeners: &Value, password: &str| {
-            ("db", json!({ "protocol": "tcp", "listeners": listeners, "env": { "PASSWORD": password } }))
-        };
-        for (before, meanwhile) in [(json!([]), 0), (port(json!({ "port": 20021 })), 1)] {
-            let platform = Platform::start().await;
-            let (first, is_ready) = (std::sync::OnceLock::new(), Arc::new(AtomicBool::new(false)));
-            let switch = Arc::clone(&is_ready);
-            platform.reconcile(move |placement| {
-                let is_first = *first.get_or_init(|| placement.revision.clone()) == placement.revision;
-                if is_first || switch.load(Ordering::SeqCst) {
-                    healthy(placement)
-                } else {
-                    Default::default()
-                }
-            });
-            assert_eq!(platform.ended(&deploy(&platform, app(&[db(&before, "")])).await).await, "done");
-            let answer = deploy(&platform, app(&[db(&port(json!({})), "secret")])).await;
-            assert_eq!(published(&platform).len(), meanwhile);
-            is_ready.store(true, Ordering::SeqCst);
-            assert_eq!(platform.ended(&answer).await, "done");
-            assert_eq!(published(&platform).len(), 1);
-        }
-        let parse = |ports: Value| serde_json::from_value::<Vec<atoll_model::Listener>>(ports).unwrap();
-        let office = parse(port(json!({ "advertise": "network = office" })));
-        let mut everywhere = parse(port(json!({})));
-        assert!(super::confine(&mut everywhere[0], &office));
-        assert_eq!(everywhere, office);
     }
 
     #[tokio::test]
