@@ -267,10 +267,6 @@ pub(crate) fn finish(
     let Some(mut deploy) = running(change, org, deploy) else { return Ok(()) };
     deploy.state = DeployState::Done;
     deploy.state_ms = context.now_ms;
-    let world = Arc::clone(&context.world.borrow());
-    for (name, spec) in host_names::specs_after(change, org, &deploy.app, Some(&deploy)) {
-        deploy.warnings.extend(closed_ports::warnings(&world, &name, &spec.listeners));
-    }
     tracing::info!(app = %deploy.app, deploy = %deploy.id, "deploy is done");
     change.put(&deploy)?;
     if deploy.delete {

@@ -1,12 +1,30 @@
-//! Tells an app of its ports that an edge can't open.
+//! Tells an app of its ports that are closed.
 
+use super::records::new_ports;
+use crate::state::store::Change;
 use crate::state::world::World;
 use atoll_doctor::platform::PORT_RECORD_PREFIX;
 use atoll_doctor::words::listed;
-use atoll_model::{Listener, Role, ServiceName};
+use atoll_model::{ClusterName, Listener, Role, ServiceName};
 
-/// A warning for each of a service's ports that some live edge has reported as closed.
-pub(crate) fn warnings(world: &World, service: &ServiceName, listeners: &[Listener]) -> Vec<String> {
+/// The warnings about a service's ports.
+pub(crate) fn warnings(
+    store: &Change<'_>,
+    world: &World,
+    cluster: &ClusterName,
+    listeners: &[Listener],
+) -> Vec<String> {
+    let withheld = new_ports::withhold(store, cluster, &mut listeners.to_vec()).map(|host| {
+        format!(
+            "a new port stays closed while an instance of another revision may run on {host}, because that may lack \
+             the password; if the host is lost for good, its removal opens the port"
+        )
+    });
+    withheld.into_iter().chain(of_edges(world, &cluster.service, listeners)).collect()
+}
+
+/// A warning for each port that some live edge can't open.
+fn of_edges(world: &World, service: &ServiceName, listeners: &[Listener]) -> Vec<String> {
     let warning = |listener: &Listener| {
         let (record, transport) =
             (format!("{PORT_RECORD_PREFIX}{}", listener.port), if listener.udp { "udp" } else { "tcp" });

@@ -2,6 +2,7 @@
 
 use super::effect::starts_release;
 use super::host_names::Specs;
+use super::records::cutover::may_keep;
 use super::records::target_of;
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
@@ -26,7 +27,7 @@ pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -
     }
     let revoked =
         released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
-    revoked.chain(closed_port(&present, &app.services)).collect()
+    revoked.chain(closed_port(&released, &present, &app.services)).collect()
 }
 
 /// A caller's present revision serves through its release, and after an abort. The rules of others change at once.
@@ -70,19 +71,33 @@ fn is_within(rule: &AllowRule, rules: &[AllowRule]) -> bool {
             && rule.grpc.iter().all(|one| rules.iter().any(|other| other.grpc.contains(one))))
 }
 
-/// An edge port that its service stops serving before the next one has started.
-fn closed_port(present: &Specs, next: &Specs) -> Option<String> {
+/// An edge port that would be closed on its way to another service.
+fn closed_port(released: &[ClusterName], present: &Specs, next: &Specs) -> Option<String> {
     let mut listeners =
         present.iter().flat_map(|(name, spec)| spec.listeners.iter().map(move |one| (name, one)));
     listeners.find_map(|(from, listener)| {
-        next.get(from).filter(|spec| !spec.can_serve(listener))?;
         let mut others = next.iter().filter(|(name, _)| *name != from);
-        let (to, moved) = others.find_map(|(name, spec)| Some((name, spec.listeners.iter().find(|one| one.conflicts(listener))?)))?;
+        let (to, moved) = others
+            .find_map(|(name, spec)| Some((name, spec.listeners.iter().find(|one| one.conflicts(listener))?)))?;
+        let port = listener.port;
+        // A released service keeps its present ports until its promotion, and after an abort.
+        if let Some(ClusterName { service, .. }) = released.iter().find(|one| [from, to].contains(&&one.service)) {
+            return Some(format!(
+                "port {port} of the edges can't pass from `{from}` to `{to}` during a release of `{service}`. Move it in \
+                 a deploy of its own"
+            ));
+        }
+        let former = next.get(from).filter(|spec| !may_keep(&present[from], spec, listener))?;
+        if former.can_serve(listener) {
+            return Some(format!(
+                "port {port} of the edges would be closed until the deploy ends, because `{from}` loses it and gets other \
+                 settings. Move it first, and change `{from}` in the next deploy"
+            ));
+        }
         present.get(to).is_none_or(|spec| !spec.can_serve(moved)).then(|| {
             format!(
-                "port {} of the edges would be closed until `{to}` is healthy, because `{from}` stops serving it. Keep the \
-                 `ports` and `protocol` of `{from}` in the deploy that moves it, and change them in the next one",
-                listener.port
+                "port {port} of the edges would be closed until `{to}` is healthy, because `{from}` stops serving it. Keep the \
+                 `ports` and `protocol` of `{from}` in the deploy that moves it, and change them in the next one"
             )
         })
     })
@@ -132,7 +147,7 @@ mod tests {
         let (at_api, at_db) =
             ("[[tcp]]\nlisten = 20001\nto = 'api'\nport = 'raw'", "[[tcp]]\nlisten = 20001\nto = 'db'");
         let is_closed = |before: &[&str], after: &[&str]| {
-            closed_port(&services(&before.concat()), &services(&after.concat())).is_some()
+            closed_port(&[], &services(&before.concat()), &services(&after.concat())).is_some()
         };
         assert!(is_closed(&[api, raw, at_api], &[api, db, at_db]));
         assert!(
@@ -140,5 +155,23 @@ mod tests {
                 && !is_closed(&[api, raw, at_api], &[db, at_db])
         );
         assert!(!is_closed(&[api, raw, db, at_api], &[api, db, at_db]));
+    }
+
+    #[test]
+    fn a_port_moves_neither_with_a_release_nor_with_new_settings_of_its_service() {
+        let with_port = |owner: &str, argument: &str| {
+            services(&format!(
+                "service.a = {{ run = ['a', '{argument}'], protocol = 'tcp' }}\nservice.b = {{ run = ['b'], protocol = 'tcp' }}\n\
+                 [[tcp]]\nlisten = 7000\nto = '{owner}'"
+            ))
+        };
+        let (before, after) = (with_port("a", "1"), with_port("b", "1"));
+        assert_eq!(closed_port(&[], &before, &after), None);
+        assert!(closed_port(&[], &before, &with_port("b", "2")).unwrap().contains("other settings"));
+        for released in ["default/shop/a", "default/shop/b"] {
+            let released = [released.parse().unwrap()];
+            assert!(closed_port(&released, &before, &after).unwrap().contains("during a release"));
+            assert_eq!(closed_port(&released, &before, &before), None);
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! Publishes the desired records of an app.
 
 mod clusters;
-mod cutover;
+pub(super) mod cutover;
 mod hosts;
+pub(super) mod new_ports;
 mod placements;
 pub(super) mod undone_rules;
 
@@ -54,6 +55,7 @@ pub(crate) fn publish(
         match revision {
             Some(mut revision) => {
                 cutover.apply(&service.cluster.service, &mut revision.spec);
+                new_ports::withhold(change, &service.cluster, &mut revision.spec.listeners);
                 specs.insert(service.cluster.service.clone(), revision.spec.clone());
                 services.push((service, revision));
             }

@@ -99,13 +99,13 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
         };
         warnings.extend(jobs.iter().filter_map(blocker));
         let listeners = spec.map_or(&[][..], |spec| &spec.listeners);
-        warnings.extend(crate::apps::closed_ports::warnings(&world, &service.cluster.service, listeners));
         let unplaced =
             regions.iter().filter(|(_, counts)| has_jobs || counts.healthy < counts.wanted as usize);
         warnings.extend(
             unplaced.filter_map(|(region, _)| capacity::obstacle(&world, &region.parse().ok()?, spec?)),
         );
         api.store.read(|store| {
+            warnings.extend(crate::apps::closed_ports::warnings(store, &world, &service.cluster, listeners));
             warnings.extend(previous_secrets::warnings(store, &service.cluster));
             let order = VolumeOrder::read(store, &service.cluster);
             warnings.extend(order.surplus().filter_map(|set| volume_warnings::of_surplus(&order, set)));

@@ -40,7 +40,7 @@ impl Cutover {
         };
         spec.listeners.retain(|listener| !belongs_to_other(&self.previous, listener));
         for listener in self.previous.get(name).iter().flat_map(|spec| &spec.listeners) {
-            if belongs_to_other(&self.wanted, listener) && spec.can_serve(listener) {
+            if belongs_to_other(&self.wanted, listener) && may_keep(&self.previous[name], spec, listener) {
                 spec.listeners.retain(|other| !other.conflicts(listener));
                 spec.listeners.push(listener.clone());
             }
@@ -52,6 +52,13 @@ impl Cutover {
             spec.allow.extend(missing);
         }
     }
+}
+
+/// Whether a service can have a port until it passes to another. Its new instances were not written for the port: with
+/// other settings, they may lack its password.
+pub(in crate::apps) fn may_keep(previous: &ServiceSpec, next: &ServiceSpec, listener: &Listener) -> bool {
+    let ServiceSpec { bundle, built, program, .. } = previous.clone();
+    next.can_serve(listener) && ServiceSpec { bundle, built, program, ..next.clone() }.runs_like(previous)
 }
 
 fn is_covered(rule: &AllowRule, rules: &[AllowRule]) -> bool {
@@ -221,6 +228,49 @@ mod tests {
             is_ready.store(true, Ordering::SeqCst);
             assert_eq!(platform.ended(&answer).await, "done");
             assert_eq!(owners(&platform), ["default/shop/next"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_service_that_loses_its_port_does_not_serve_it_with_other_settings() {
+        let open = json!({ "protocol": "tcp", "listeners": [{ "name": "main", "port": 20020 }] });
+        let (platform, _never_ready) = running(app(&[("old", open.clone())])).await;
+        let without_password = json!({ "protocol": "tcp", "env": { "PASSWORD": "" } });
+        deploy(&platform, app(&[("old", without_password), ("next", open)])).await;
+        let clusters = desired::<record::Cluster>(&platform, Kind::CLUSTER);
+        assert!(clusters.values().all(|one| one.listeners.is_empty()), "{clusters:?}");
+    }
+
+    #[tokio::test]
+    async fn a_new_port_waits_for_the_end_of_earlier_instances() {
+        let published = |platform: &Platform| {
+            let clusters = desired::<record::Cluster>(platform, Kind::CLUSTER).into_values();
+            Vec::from_iter(clusters.flat_map(|one| one.listeners).map(|one| one.advertise))
+        };
+        let db = |listeners: Value, password: &str| {
+            app(&[(
+                "db",
+                json!({ "protocol": "tcp", "listeners": listeners, "env": { "PASSWORD": password } }),
+            )])
+        };
+        for (before, meanwhile) in [(json!([]), 0), (json!([{ "name": "main", "port": 20021 }]), 1)] {
+            let platform = Platform::start().await;
+            let (first, is_ready) = (std::sync::OnceLock::new(), Arc::new(AtomicBool::new(false)));
+            let switch = Arc::clone(&is_ready);
+            platform.reconcile(move |placement| {
+                let is_first = *first.get_or_init(|| placement.revision.clone()) == placement.revision;
+                if is_first || switch.load(Ordering::SeqCst) {
+                    healthy(placement)
+                } else {
+                    Default::default()
+                }
+            });
+            assert_eq!(platform.ended(&deploy(&platform, db(before, "")).await).await, "done");
+            let answer = deploy(&platform, db(json!([{ "name": "main", "port": 20020 }]), "secret")).await;
+            assert_eq!(published(&platform).len(), meanwhile);
+            is_ready.store(true, Ordering::SeqCst);
+            assert_eq!(platform.ended(&answer).await, "done");
+            assert_eq!(published(&platform), [""]);
         }
     }
 

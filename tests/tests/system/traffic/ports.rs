@@ -162,7 +162,7 @@ fn services_have_ports_at_the_edges() {
     fs::write(other.join("atoll.toml"), redis_of(taken)).unwrap();
     let warning = format!("port {taken} does not lead to `cache` at ");
     let deployed = platform.atoll().run_in(&other, &["deploy"]).expect_code(0);
-    assert!(deployed.stderr.contains(&warning), "{deployed:?}");
+    assert_eq!(deployed.stderr.matches(&warning).count(), 1, "{deployed:?}");
     let status = platform.atoll().run_in(&other, &["status"]);
     assert!(status.stderr.contains(&warning), "{status:?}");
     let shown = || platform.operator().run(&["nodes", "-o", "json"]).stdout;
