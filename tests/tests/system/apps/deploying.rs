@@ -154,9 +154,14 @@ fn the_output_of_a_failed_first_deploy_stays(platform: &Platform) {
 }
 
 fn one_that_ends_after_seconds_was_never_well(platform: &Platform) {
+    // The program lasts while this file exists, so that a slow deploy can end before the program does.
+    let hold = platform.scratch("hold").join("file");
     let program = format!(
         "import os,threading,time\n\
-         threading.Thread(target=lambda: (time.sleep(2), os._exit(7)), daemon=True).start()\n{}",
+         def end():\n\
+         \x20 while os.path.exists({hold:?}): time.sleep(0.05)\n\
+         \x20 time.sleep(2); os._exit(7)\n\
+         threading.Thread(target=end, daemon=True).start()\n{}",
         server("127.0.0.1", PORT)
     );
     let watched =
@@ -165,7 +170,9 @@ fn one_that_ends_after_seconds_was_never_well(platform: &Platform) {
     assert!(failed.stderr.contains("status 7"), "{}", failed.stderr);
     // Without the wait it is taken, and its status says what it does.
     let folder = folder(platform, "loop", &program, &service("web", "public = true"));
+    fs::write(&hold, "").unwrap();
     let _done = deploy(platform, &folder, &[]).expect_code(0);
+    fs::remove_file(&hold).unwrap();
     wait_until("it has ended more than once", SOON, || {
         platform.instances("loop").iter().any(|one| one["crashing"]["ended"] == "exit 7")
     });
