@@ -38,7 +38,7 @@ pub(crate) enum NotOurs {
     #[error("nothing listens on 127.0.0.1:{0} yet")]
     Nobody(u16),
     /// The program listens on other ports. `atoll launch` reads them from this message.
-    #[error("it listens on {}, not on 127.0.0.1:{port}: pass it $PORT, or set `port = {}`", listed(at), at.first().map_or(0, SocketAddr::port))]
+    #[error("it listens on {}, not on 127.0.0.1:{port}: pass it $PORT, or set `port = {first}` (in a Compose file, `expose: [{first}]`)", listed(at), first = at.first().map_or(0, SocketAddr::port))]
     Elsewhere {
         /// The port that the instance was given.
         port: u16,
@@ -231,7 +231,7 @@ mod tests {
         let elsewhere = NotOurs::Elsewhere { port: 9, at: vec!["[::]:5000".parse().unwrap()] };
         assert_eq!(
             elsewhere.to_string(),
-            "it listens on [::]:5000, not on 127.0.0.1:9: pass it $PORT, or set `port = 5000`"
+            "it listens on [::]:5000, not on 127.0.0.1:9: pass it $PORT, or set `port = 5000` (in a Compose file, `expose: [5000]`)"
         );
     }
 }
