@@ -267,6 +267,25 @@ pub(crate) fn separation_warning(
     ))
 }
 
+/// Warns of a Redis whose command line makes it a replica, although a Sentinel may have made it the master.
+pub(crate) fn fixed_role_warning(app: &CompiledApp) -> Option<String> {
+    const SENTINEL_PORT: u16 = 26379;
+    let has_word = |spec: &ServiceSpec, signs: &[&str]| {
+        let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
+        parts.into_iter().flatten().flatten().any(|word| signs.iter().any(|sign| word.contains(sign)))
+    };
+    app.services.iter().find(|(name, spec)| {
+        name.as_str().contains("sentinel")
+            || spec.fixed_port() == Some(SENTINEL_PORT)
+            || has_word(spec, &["sentinel"])
+    })?;
+    let (replica, _) = app.services.iter().find(|(_, spec)| has_word(spec, &["--replicaof", "--slaveof"]))?;
+    Some(format!(
+        "`{replica}` has its role on its command line, so after a Sentinel's failover, a deploy or a restart loses \
+         writes: fail back first, or keep the role in a configuration file in its volume, which Sentinel rewrites"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -344,5 +363,22 @@ mod tests {
         assert!(!is_refused(&[("a", [2, 1, 0])]));
         assert!(is_refused(&[("a", [2, 0, 0]), ("b", [0, 1, 0])]));
         assert!(!is_refused(&[("a", [0, 1, 0]), ("b", [2, 0, 0])]));
+    }
+
+    #[test]
+    fn a_role_on_the_command_line_gets_a_warning_beside_a_sentinel() {
+        for (option, other, is_warned) in [
+            ("--replicaof", "run = ['redis-sentinel']", true),
+            ("--slaveof", "run = ['./start']\nport = 26379", true),
+            ("--replicaof", "run = ['redis-server']", false),
+            ("--dir", "run = ['redis-sentinel']", false),
+        ] {
+            let text = format!(
+                "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.r.run = ['redis-server', '{option}']\n\
+                 [service.s]\n{other}"
+            );
+            let app = atoll_manifest::parse(&text, "atoll.toml", std::path::Path::new("/app")).unwrap();
+            assert_eq!(fixed_role_warning(&app.compile()).is_some(), is_warned, "{option} {other}");
+        }
     }
 }

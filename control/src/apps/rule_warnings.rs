@@ -21,6 +21,7 @@ pub(crate) fn of_deploy(
     let mut warnings = Vec::from_iter(deployed.clone().filter_map(opaque_port));
     warnings
         .extend(deployed.filter_map(|(name, spec)| super::quorum::separation_warning(org, app, name, spec)));
+    warnings.extend(super::quorum::fixed_role_warning(app));
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
