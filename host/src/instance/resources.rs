@@ -38,7 +38,7 @@ impl Shortages {
         };
         let dump = || {
             format!(
-                "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: do that if data is missing, and then delete it"
+                "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: the database's own files may be wrong even if it starts, so drop its databases, load the dump, and then delete it"
             )
         };
         let image = match (self.has_read_only_volumes, self.lacks_reservation) {

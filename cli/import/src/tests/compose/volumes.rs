@@ -79,8 +79,8 @@ fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
 #[test]
 fn backups_of_a_database_s_live_files_get_a_note() {
     for (image, tool) in [
-        ("postgres:17", Some("pg_dumpall")),
-        ("mariadb", Some("mysqldump")),
+        ("postgres:17", Some("add postgres")),
+        ("mariadb", Some("add mysql")),
         ("mongo", Some("mongodump")),
         ("redis", None),
     ] {
