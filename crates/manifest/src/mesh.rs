@@ -144,9 +144,11 @@ fn read_rule(table: &Section<'_, '_>, siblings: &[&str], problems: &mut Problems
     }
     let http = table.list::<HttpPermit>("http", ENTRIES_MAX, problems);
     let grpc = table.list::<GrpcPermit>("grpc", ENTRIES_MAX, problems);
-    for (key, empty) in [("http", http.is_empty()), ("grpc", grpc.is_empty())] {
+    for key in ["http", "grpc"] {
         // An empty list looks like "nothing", but would allow everything.
-        if let Some(value) = table.get(key).filter(|value| empty && value.get_ref().is_array()) {
+        if let Some(value) =
+            table.get(key).filter(|value| value.get_ref().as_array().is_some_and(|items| items.is_empty()))
+        {
             let what = format!("`{key}` is empty; leave it out to allow everything");
             problems.add(value.span(), &table.path_of(key), what);
         }
