@@ -7,6 +7,7 @@ use crate::state::world::InstanceState;
 use atoll_model::{ClusterName, Protocol};
 
 /// The named instance, or else the healthy one that is there longest: a client that connects often then gets the same.
+/// A service's only instance may also fail its checks, which is when people need to look into it.
 pub(super) fn choose(
     cluster: &ClusterName,
     mut placements: Vec<Placement>,
@@ -26,8 +27,11 @@ pub(super) fn choose(
         true => ". The volumes guide says how to repair the files of a service that crashes",
         false => "",
     };
-    let healthy = placements.into_iter().find(|placement| state(placement) == Some(InstanceState::Healthy));
-    healthy.ok_or_else(|| {
+    let is_eligible = |placement: &Placement| match state(placement) {
+        Some(InstanceState::Unhealthy) => count == 1,
+        state => state == Some(InstanceState::Healthy),
+    };
+    placements.into_iter().find(is_eligible).ok_or_else(|| {
         let detail = match count {
             0 => format!("{service} has no instance now"),
             _ => format!(
@@ -89,5 +93,7 @@ mod tests {
         assert_eq!(chosen(Some("i-absent")).unwrap_err().status(), 404);
         let none = choose(&cluster, all(), |_| None, None).unwrap_err();
         assert!(format!("{none:?}").contains("none of the 3 instances"));
+        let unhealthy = |all| choose(&cluster, all, |_| Some(InstanceState::Unhealthy), None).is_ok();
+        assert_eq!([vec![placed(1)], all()].map(unhealthy), [true, false]);
     }
 }
