@@ -275,9 +275,7 @@ impl Default for Config {
 impl Config {
     /// The time between SIGTERM and SIGKILL for a service's program. Images are written for Docker's default.
     pub(crate) fn stop_timeout_ms(&self, spec: &ServiceSpec) -> u64 {
-        const DOCKER_DEFAULT_MS: u64 = 10_000;
-        let least_ms = if spec.image.is_some() && spec.network_identity { DOCKER_DEFAULT_MS } else { 0 };
-        spec.stop_timeout_ms.unwrap_or_else(|| self.stop_grace_ms.max(least_ms))
+        spec.stop_timeout_ms.unwrap_or_else(|| self.stop_grace_ms.max(spec.least_stop_timeout_ms()))
     }
 
     /// Where services may go, for their sidecars.

@@ -665,6 +665,14 @@ impl ServiceSpec {
         self.image.as_ref().map_or(self.port, |image| image.port)
     }
 
+    /// The time after its stop signal that a program gets on any host: its own, or Docker's default.
+    #[must_use]
+    pub fn least_stop_timeout_ms(&self) -> u64 {
+        const DOCKER_DEFAULT_MS: u64 = 10_000;
+        let default_ms = if self.image.is_some() && self.network_identity { DOCKER_DEFAULT_MS } else { 0 };
+        self.stop_timeout_ms.unwrap_or(default_ms)
+    }
+
     /// The size of the specification's text, in bytes, with eight more for the encoding of each string.
     #[must_use]
     pub fn text_bytes(&self) -> usize {

@@ -222,7 +222,7 @@ impl DesiredState {
             .into_iter()
             .map(|placement| {
                 let to_end =
-                    |revision: &Revision| revision.spec.drain_ms + revision.spec.stop_timeout_ms.unwrap_or(0);
+                    |revision: &Revision| revision.spec.drain_ms + revision.spec.least_stop_timeout_ms();
                 let drain_ms = find(&placement.revision).map_or(UNKNOWN_DRAIN_MS, to_end);
                 let reservation = match placement.state {
                     PlacementState::Run => find(&placement.revision)
