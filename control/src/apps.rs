@@ -60,6 +60,7 @@ pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
 pub(crate) mod seeding;
+pub(crate) mod sentinel;
 pub(crate) mod sources;
 mod start;
 mod start_order;

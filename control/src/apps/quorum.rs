@@ -29,10 +29,17 @@ impl ServerKind {
     }
 }
 
+/// The words of a service's command, with its entry point.
+pub(super) fn command_line(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
+    [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()]
+        .into_iter()
+        .flatten()
+        .flatten()
+}
+
 /// Whether a command only keeps its instance running, as during a repair of its files.
 pub(crate) fn is_idle(spec: &ServiceSpec) -> bool {
-    let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
-    let words = parts.into_iter().flatten().flatten().flat_map(|argument| argument.split_whitespace());
+    let words = command_line(spec).flat_map(|argument| argument.split_whitespace());
     let words = words.map(|word| word.rsplit('/').next().unwrap_or(word));
     let is_wrapper = |word: &&str| matches!(*word, "sh" | "bash" | "busybox" | "-c" | "exec");
     matches!(
@@ -225,12 +232,16 @@ pub(crate) fn at_risk(store: &Change<'_>, world: &World, org: &OrgName, app: &Ap
     clusters
 }
 
+/// The revisions that an app's services run, or are about to.
+pub(super) fn targets(store: &Change<'_>, org: &OrgName, app: &AppName) -> BTreeMap<ServiceName, Revision> {
+    let services = store.list::<Service>(&format!("{org}/{app}/"));
+    services.iter().filter_map(|one| Some((one.cluster.service.clone(), target_of(store, one)?))).collect()
+}
+
 /// The clusters of an app.
 pub(crate) fn deployed(store: &Change<'_>, world: &World, org: &OrgName, app: &AppName) -> Vec<Members> {
-    let services = store.list::<Service>(&format!("{org}/{app}/"));
-    let targets = services.iter().filter_map(|one| Some((&one.cluster.service, target_of(store, one)?)));
-    let targets = BTreeMap::from_iter(targets);
-    let specs = targets.iter().filter_map(|(name, target)| Some((*name, member_spec(store, target)?)));
+    let targets = targets(store, org, app);
+    let specs = targets.iter().filter_map(|(name, target)| Some((name, member_spec(store, target)?)));
     let specs = Vec::from_iter(specs);
     let observe = |services: Vec<(&ServiceName, &ServiceSpec)>| {
         let mut members = Members::default();
@@ -264,25 +275,6 @@ pub(crate) fn separation_warning(
         .find(|member| !callers.iter().any(|caller| caller.app == app.app && caller.service == **member))?;
     Some(format!(
         "no `[[allow]]` rule lets `{member}` call `{name}`: if their instances form a cluster, add one"
-    ))
-}
-
-/// Warns of a Redis whose command line makes it a replica, although a Sentinel may have made it the master.
-pub(crate) fn fixed_role_warning(app: &CompiledApp) -> Option<String> {
-    const SENTINEL_PORT: u16 = 26379;
-    let has_word = |spec: &ServiceSpec, signs: &[&str]| {
-        let parts = [spec.container.entrypoint.as_ref(), Some(&spec.run), spec.container.args.as_ref()];
-        parts.into_iter().flatten().flatten().any(|word| signs.iter().any(|sign| word.contains(sign)))
-    };
-    app.services.iter().find(|(name, spec)| {
-        name.as_str().contains("sentinel")
-            || spec.fixed_port() == Some(SENTINEL_PORT)
-            || has_word(spec, &["sentinel"])
-    })?;
-    let (replica, _) = app.services.iter().find(|(_, spec)| has_word(spec, &["--replicaof", "--slaveof"]))?;
-    Some(format!(
-        "`{replica}` has its role on its command line, so after a Sentinel's failover, a deploy or a restart loses \
-         writes: fail back first, or keep the role in a configuration file in its volume, which Sentinel rewrites"
     ))
 }
 
@@ -363,22 +355,5 @@ mod tests {
         assert!(!is_refused(&[("a", [2, 1, 0])]));
         assert!(is_refused(&[("a", [2, 0, 0]), ("b", [0, 1, 0])]));
         assert!(!is_refused(&[("a", [0, 1, 0]), ("b", [2, 0, 0])]));
-    }
-
-    #[test]
-    fn a_role_on_the_command_line_gets_a_warning_beside_a_sentinel() {
-        for (option, other, is_warned) in [
-            ("--replicaof", "run = ['redis-sentinel']", true),
-            ("--slaveof", "run = ['./start']\nport = 26379", true),
-            ("--replicaof", "run = ['redis-server']", false),
-            ("--dir", "run = ['redis-sentinel']", false),
-        ] {
-            let text = format!(
-                "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.r.run = ['redis-server', '{option}']\n\
-                 [service.s]\n{other}"
-            );
-            let app = atoll_manifest::parse(&text, "atoll.toml", std::path::Path::new("/app")).unwrap();
-            assert_eq!(fixed_role_warning(&app.compile()).is_some(), is_warned, "{option} {other}");
-        }
     }
 }

@@ -7,7 +7,7 @@ use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
-use atoll_model::{HostSpec, OrgName, Protocol, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, HostSpec, OrgName, Protocol, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// The warnings for a deploy of `app`. With `only`, just that service is deployed.
@@ -21,10 +21,12 @@ pub(crate) fn of_deploy(
     let mut warnings = Vec::from_iter(deployed.clone().filter_map(opaque_port));
     warnings
         .extend(deployed.filter_map(|(name, spec)| super::quorum::separation_warning(org, app, name, spec)));
-    warnings.extend(super::quorum::fixed_role_warning(app));
-    let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
+    warnings.extend(refused_calls(org, app));
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
+    let is_replaced = |name: &ServiceName| replaced.iter().any(|one| one.service.cluster.service == *name);
+    warnings.extend(super::sentinel::warnings(&app.services, is_replaced));
+    let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
     let Some(service) = only else {
@@ -46,6 +48,30 @@ pub(crate) fn of_deploy(
     );
     warnings.extend(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning));
     warnings
+}
+
+/// Warns of services that call a sibling whose `[[allow]]` rules leave them out. Without any rule, they could call it.
+fn refused_calls(org: &OrgName, app: &CompiledApp) -> Vec<String> {
+    let cluster = |service: &ServiceName| ClusterName {
+        org: org.clone(),
+        app: app.app.clone(),
+        service: service.clone(),
+    };
+    let warning = |(name, spec): (&ServiceName, &ServiceSpec)| {
+        let allowed = BTreeSet::from_iter(
+            spec.allow.iter().flat_map(|rule| &rule.from).map(|from| from.cluster(org, &app.app)),
+        );
+        let callers = app.services.iter().filter(|(caller, its)| {
+            !spec.allow.is_empty()
+                && its.calls.iter().any(|target| target.cluster(org, &app.app) == cluster(name))
+                && !allowed.contains(&cluster(caller))
+        });
+        let callers = Vec::from_iter(callers.map(|(caller, _)| caller.as_str())).join("`, `");
+        (!callers.is_empty()).then(|| {
+            format!("`{name}` refuses the calls of `{callers}`: with `[[allow]]` rules, the app's own services need one too")
+        })
+    };
+    app.services.iter().filter_map(warning).collect()
 }
 
 /// Warns of rules for requests on a service whose port number is called as TCP, as after the import of a Compose file.
@@ -191,4 +217,30 @@ fn missing_authorizers(change: &Change<'_>, org: &OrgName, app: &CompiledApp) ->
         )
     };
     asked.difference(&running).filter(|_| !running.is_empty()).map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_for_another_app_must_not_shut_out_a_sibling() {
+        let warnings = |rules: &str| {
+            let text = format!(
+                "manifest = 2\napp = 'shop'\nregions.ams.min = 1\nservice.web = {{ run = ['a'], calls = ['api'] }}\n\
+                 service.api.run = ['b']\nservice.worker.run = ['c']\nallow = [{rules}]"
+            );
+            let app = atoll_manifest::parse(&text, "atoll.toml", "/app".as_ref()).unwrap().compile();
+            refused_calls(&OrgName::default_org(), &app).concat()
+        };
+        assert!(
+            warnings("{ to = 'api', from = ['default/crm/web'] }")
+                .starts_with("`api` refuses the calls of `web`:")
+        );
+        assert_eq!(
+            ["", "{ to = 'api', from = ['web'] }", "{ to = 'api', from = ['default/shop/web'] }"]
+                .map(warnings),
+            [""; 3]
+        );
+    }
 }
