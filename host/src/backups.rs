@@ -3,13 +3,15 @@
 pub(crate) mod dump_folder;
 pub(crate) mod hook;
 mod partial_dumps;
+pub(crate) mod pause;
 
 use crate::volumes::Volumes;
 use crate::volumes::size::{self, SizeLimit};
 use atoll_backup::{
-    Annotations, ArchiveFolder, BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background,
+    Annotations, ArchiveFolder, BackupError, ReadBack, RemoteRepository, Repository, Retention, WriterPause,
+    in_background,
 };
-use atoll_model::ObjectId;
+use atoll_model::{BackupSpec, ObjectId};
 use atoll_process::clock::unix_ms;
 use atoll_process::fair_share::FairSemaphore;
 use atoll_wire::node::{ArchiveLog, BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -45,11 +47,13 @@ impl Backups {
         folder: PathBuf,
         question: BackUpVolumes,
         archive: Option<(ArchiveFolder, u64)>,
+        pause: Option<WriterPause>,
         check: impl Future<Output = Result<Annotations, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         // With a dump, a warning about the files beside it says nothing about the backup's worth.
-        let retention = Retention { unmarked: question.before.is_empty(), ..Retention::last(keep) };
+        let retention =
+            Retention { unmarked: !BackupSpec::may_dump(&question.before), ..Retention::last(keep) };
         let _place = self.backing_up.acquire(&question.org).await;
         let annotations = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
@@ -60,6 +64,7 @@ impl Backups {
                 &question.exclude,
                 retention,
                 read_back,
+                pause.as_ref(),
             )?;
             if let Some(((archive, from_ms), newest)) = archive.as_ref().zip(kept.last()) {
                 repository.link_log(archive, *from_ms, newest)?;

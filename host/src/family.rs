@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn descendants_belong_to_it_through_any_group() {
-        let stat = |parent, group| Stat { ended: false, parent, group, ticks: 0, start_time: 1 };
+        let stat = |parent, group| Stat { ended: false, state: 'S', parent, group, ticks: 0, start_time: 1 };
         let all =
             [(2, stat(1, 2)), (3, stat(2, 3)), (4, stat(3, 4)), (5, stat(1, 5)), (6, stat(5, 2))].into();
         assert_eq!(with_descendants([2].into(), &all), [2, 3, 4].into());

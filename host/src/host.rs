@@ -245,6 +245,7 @@ impl Host {
         let (board, socket) = (Arc::clone(&context.reporting.board), context.mesh.sidecars.path().to_owned());
         let workloads = Arc::clone(&context.mesh.workloads);
         let view = HostView {
+            metrics: context.reporting.metrics.clone(),
             disk: Arc::clone(&context.storage.disk),
             retention: context.storage.retention.clone(),
             board,
@@ -365,6 +366,7 @@ fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
 /// A view of the host's state. Clones are cheap and share it.
 #[derive(Debug, Clone)]
 pub struct HostView {
+    metrics: HostMetrics,
     disk: Arc<DiskMonitor>,
     retention: Retention,
     board: Arc<Mutex<BTreeMap<InstanceId, InstanceSnapshot>>>,

@@ -54,6 +54,7 @@ pub(crate) struct HostMetrics {
     pub moved_bytes: Counter,
     pub volumes_full: Counter,
     pub evictions: Counter,
+    pub backup_pauses: Counter,
 }
 
 impl HostMetrics {
@@ -65,6 +66,7 @@ impl HostMetrics {
             moved_bytes: counter("atoll_host_volume_moved_bytes", "Data sent or received for moves of volumes"),
             volumes_full: counter("atoll_host_volumes_full", "Programs killed because a volume exceeded its size"),
             evictions: counter("atoll_host_evictions", "Programs killed because the disk was nearly full"),
+            backup_pauses: counter("atoll_host_backup_pauses", "Pauses of services for the snapshot of a backup"),
             starts: counter("atoll_host_program_starts", "Programs started"),
             start_failures: counter(
                 "atoll_host_program_start_failures",

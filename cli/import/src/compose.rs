@@ -8,7 +8,6 @@ mod aliases;
 mod build;
 mod clients;
 mod commands;
-mod database_backups;
 mod dotenv;
 mod health;
 mod host_references;
@@ -170,7 +169,6 @@ fn read_project(
         }
         commands::finish(draft, &project.variables.secrets, notes);
         redis_backup::settle(draft, notes);
-        database_backups::note(draft, notes);
     }
     order::keep_dependencies(&mut drafts);
     let start_first = order::start_first(&drafts, notes);

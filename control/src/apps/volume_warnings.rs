@@ -9,7 +9,9 @@ use crate::state::store::objects::{
     Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, ServiceChange, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume};
+use atoll_model::{
+    BackupSpec, ClusterName, OrgName, RevisionId, ServiceName, ServiceSpec, SharedVolume, Volume,
+};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -30,9 +32,22 @@ pub(crate) fn of_deploy(
         let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
         let order = VolumeOrder::read(change, &cluster);
         let counts = of_scale_up(&order, &order.counts(next)).into_iter();
-        counts.chain(of_empty_start(change, &cluster, next)).chain(of_shared_dump(app, name, next))
+        counts
+            .chain(of_empty_start(change, &cluster, next))
+            .chain(of_shared_dump(app, name, next))
+            .chain(of_discarded_dump(name, next))
     });
     abandonments(change, org, app, only).into_iter().map(|one| one.description).chain(additions).collect()
+}
+
+/// Warns of a dump that is in no backup.
+fn of_discarded_dump(name: &ServiceName, spec: &ServiceSpec) -> Option<String> {
+    let tool = BackupSpec::discarded_dump(&spec.backup.before)?;
+    let option = if tool.starts_with("pg_") { "--file" } else { "--result-file" };
+    Some(format!(
+        "`backup.before` of `{name}` lets `{tool}` write to its standard output, so no backup has the dump: add \
+         \"{option}=$ATOLL_DUMP_DIR/dump.sql\""
+    ))
 }
 
 /// Warns if the dumps of a service's backups are in a volume that a public service may serve.

@@ -312,6 +312,7 @@ impl BackupLoop {
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
             exclude: spec.exclude,
+            max_pause_ms: spec.max_pause_ms,
             org: set.cluster.org.to_string(),
             latest: Some(latest_backup(&self.store, Some(&self.repositories), &set)),
             has_backups: earlier.as_ref().is_some_and(Backups::expects_backups),

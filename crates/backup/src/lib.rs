@@ -31,5 +31,5 @@ pub use repository::{
     BackupError, DamagePolicy, ReadBack, Repository, RepositoryMetadata, Retention, StoredBackup,
 };
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
-pub use source::IDENTITY_FILE;
+pub use source::{IDENTITY_FILE, WriterPause};
 pub use storage::{FileName, Range, RepositoryFileKind, Storage};

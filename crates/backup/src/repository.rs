@@ -211,6 +211,7 @@ mod tests {
                 &[],
                 Retention::last(2),
                 ReadBack::Sample,
+                None,
             )
             .unwrap();
         assert_eq!(Vec::from_iter(second.iter().map(|backup| backup.generation)), [0, 7]);

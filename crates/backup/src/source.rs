@@ -1,18 +1,22 @@
 //! Reads a folder for a backup, and keeps what could not be read. The library leaves such files out and goes on.
 
+mod copy;
 mod file_read;
 mod root;
+mod snapshot;
 mod sqlite;
 mod versions;
 mod walk;
 mod writes;
 
+pub use snapshot::WriterPause;
 #[cfg(test)]
 pub(crate) use tests::wait_until_settled;
 pub(crate) use versions::FileVersions;
 pub(crate) use writes::Inconsistency;
 
 use crate::Annotations;
+use copy::{CopyReader, FileCopy};
 use file_read::FileRead;
 use ignore::{DirEntry, Walk};
 use root::Root;
@@ -20,7 +24,8 @@ use rustic_core::jiff::Timestamp;
 use rustic_core::{
     ErrorKind, LocalSourceSaveOptions, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult,
 };
-use sqlite::FileCopy;
+use snapshot::Snapshot;
+use sqlite::DatabaseFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read};
@@ -47,7 +52,11 @@ impl FirstReadError {
 
 /// The files below a folder. The program that writes there may exchange a file for a link at any moment, and this reads with
 /// other rights than the program's. So files are opened below the folder, and never through a link.
-pub(crate) struct BackupSource(Arc<ReadContext>);
+pub(crate) struct BackupSource {
+    context: Arc<ReadContext>,
+    /// Takes the place of the folder's listing.
+    snapshot: Option<Snapshot>,
+}
 
 /// The files of one backup.
 pub(crate) struct Selection<'a> {
@@ -59,6 +68,8 @@ pub(crate) struct Selection<'a> {
     /// Set if a program may write to them.
     pub versions: Option<FileVersions>,
     pub annotations: &'a Annotations,
+    /// Set if that program may be paused for a snapshot.
+    pub pause: Option<&'a WriterPause>,
 }
 
 struct ReadContext {
@@ -97,39 +108,61 @@ impl BackupSource {
         })?;
         let excluded =
             exclude.iter().map(String::as_str).chain([IDENTITY_FILE]).map(|path| folder.join(path));
-        Ok(Self(Arc::new(ReadContext {
+        let context = Arc::new(ReadContext {
             root,
             paths: paths.to_vec(),
             excluded: excluded.collect(),
             unreadable: FirstReadError::default(),
             versions,
             writes: versions.map(|_| ConcurrentWrites::new(folder, SystemTime::now())),
-        })))
+        });
+        Ok(Self { context, snapshot: None })
+    }
+
+    /// The files as they are at one moment, for a pass whose parent has read them with the selection's versions. The error
+    /// says why that is not possible.
+    pub(crate) fn snapshot(selection: &Selection<'_>, pause: &WriterPause) -> io::Result<Self> {
+        let Self { context, .. } = Self::new(selection).map_err(io::Error::other)?;
+        let versions = selection.versions.ok_or(io::ErrorKind::InvalidInput)?;
+        let snapshot = Snapshot::take(&context, versions, pause)?;
+        if let Some((writes, path)) = context.writes.as_ref().zip(snapshot.rewritten.as_ref()) {
+            writes.note(Change::Rewritten, path);
+        }
+        Ok(Self { context, snapshot: Some(snapshot) })
     }
 
     /// Judges what was read. The error names a file that could not be read.
     pub(crate) fn finish(&self) -> Result<Option<Inconsistency>, String> {
-        let ReadContext { root, unreadable, writes, .. } = &*self.0;
-        unreadable
-            .first()
-            .map_or_else(|| Ok(writes.as_ref().and_then(|one| one.finish(root, self.0.list()))), Err)
+        let ReadContext { root, unreadable, writes, .. } = &*self.context;
+        // A snapshot can't have missed a file.
+        let listing = self.snapshot.is_none().then(|| self.context.list()).into_iter().flatten();
+        unreadable.first().map_or_else(|| Ok(writes.as_ref().and_then(|one| one.finish(root, listing))), Err)
     }
 }
 
 impl ReadSource for BackupSource {
     type Open = File;
-    type Iter = Entries;
+    type Iter = Box<dyn Iterator<Item = RusticResult<ReadSourceEntry<File>>> + Send>;
 
     fn size(&self) -> RusticResult<Option<u64>> {
         Ok(None)
     }
 
-    fn entries(&self) -> Entries {
-        Entries {
-            files: self.0.list().peekable(),
-            copies: BTreeMap::new(),
-            superseded: BTreeSet::new(),
-            context: Arc::clone(&self.0),
+    fn entries(&self) -> Self::Iter {
+        let context = Arc::clone(&self.context);
+        match &self.snapshot {
+            Some(snapshot) => {
+                Box::new(snapshot.entries.clone().into_iter().map(move |(path, node, copy)| {
+                    let open = Some(File { path: path.clone(), copy, context: Arc::clone(&context) });
+                    Ok(ReadSourceEntry { path, node, open })
+                }))
+            }
+            None => Box::new(Entries {
+                files: context.list().peekable(),
+                copies: BTreeMap::new(),
+                superseded: BTreeSet::new(),
+                context,
+            }),
         }
     }
 }
@@ -139,7 +172,7 @@ impl ReadSource for BackupSource {
 pub const IDENTITY_FILE: &str = ".identity.json";
 
 /// The files in the order of their paths, with copies in place of SQLite databases.
-pub(crate) struct Entries {
+struct Entries {
     files: Peekable<Listing>,
     /// Copies whose turn has not come yet. The folder's listing may lack a journal that is younger than it.
     copies: BTreeMap<PathBuf, ReadSourceEntry<File>>,
@@ -198,7 +231,7 @@ impl Entries {
         entry
     }
 
-    fn file(&self, path: &Path, copy: Option<fs::File>) -> File {
+    fn file(&self, path: &Path, copy: Option<FileCopy>) -> File {
         File { path: path.to_owned(), copy, context: Arc::clone(&self.context) }
     }
 
@@ -213,7 +246,7 @@ impl Entries {
             return false;
         };
         self.superseded.extend(sqlite::side_files(&entry.path));
-        for FileCopy { suffix, file, metadata } in copies {
+        for DatabaseFile { suffix, copy, metadata } in copies {
             let (path, mut node) = (sqlite::with_suffix(&entry.path, suffix), entry.node.clone());
             node.name += suffix;
             // By the size and the times, the library decides whether the previous backup has this content.
@@ -222,7 +255,7 @@ impl Entries {
             node.meta.mtime = metadata.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
             node.meta.ctime = Timestamp::try_from(sqlite::change_time(&metadata)).ok();
             if !walk::is_below(&path, &self.context.excluded) {
-                let open = Some(self.file(&path, Some(file)));
+                let open = Some(self.file(&path, Some(copy)));
                 self.copies.insert(path.clone(), ReadSourceEntry { path, node, open });
             }
         }
@@ -232,7 +265,7 @@ impl Entries {
 
 pub(crate) struct File {
     path: PathBuf,
-    copy: Option<fs::File>,
+    copy: Option<FileCopy>,
     context: Arc<ReadContext>,
 }
 
@@ -243,22 +276,27 @@ impl ReadSourceOpen for File {
         let Self { path, copy, context } = self;
         let open = || {
             if let Some(copy) = copy {
-                return Ok((copy, None));
+                return Ok((Content::Copy(copy.into_reader()), None));
             }
             let file = context.root.open(&path)?;
             let read = context.writes.is_some().then(|| FileRead::begin(&file)).transpose()?;
-            Ok((file, read))
+            Ok((Content::Original(file), read))
         };
-        let (file, read) = open().map_err(|cause: io::Error| {
+        let (content, read) = open().map_err(|cause: io::Error| {
             context.note_error(&path, &cause);
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
         })?;
-        Ok(FileReader { file, path, read, context })
+        Ok(FileReader { content, path, read, context })
     }
 }
 
+enum Content {
+    Original(fs::File),
+    Copy(CopyReader),
+}
+
 pub(crate) struct FileReader {
-    file: fs::File,
+    content: Content,
     path: PathBuf,
     /// `None` if nobody writes to this file.
     read: Option<FileRead>,
@@ -267,7 +305,11 @@ pub(crate) struct FileReader {
 
 impl Read for FileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let length = self.file.read(into).inspect_err(|cause| {
+        let result = match &mut self.content {
+            Content::Original(file) => file.read(into),
+            Content::Copy(copy) => copy.read(into),
+        };
+        let length = result.inspect_err(|cause| {
             if cause.kind() != io::ErrorKind::Interrupted {
                 self.context.unreadable.note(format!("{}: {cause}", self.path.display()));
             }
@@ -279,8 +321,10 @@ impl Read for FileReader {
 
 impl Drop for FileReader {
     fn drop(&mut self) {
-        if let Some((writes, read)) = self.context.writes.as_ref().zip(self.read.take()) {
-            writes.check(&self.path, &self.file, read);
+        if let Some((writes, read)) = self.context.writes.as_ref().zip(self.read.take())
+            && let Content::Original(file) = &self.content
+        {
+            writes.check(&self.path, file, read);
         }
     }
 }

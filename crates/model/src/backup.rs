@@ -30,6 +30,9 @@ pub struct BackupSpec {
     /// A folder, as `VOLUME/PATH`, whose files are moved to the backup storage continuously, such as a database's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<String>,
+    /// How long the service may be paused for a snapshot of its files in use. Default: 2 s; 0: no snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_pause_ms: Option<u64>,
 }
 
 impl BackupSpec {
@@ -42,6 +45,30 @@ impl BackupSpec {
         self.before.iter().any(|word| word.contains(Self::DUMP_VARIABLE))
     }
 
+    /// The dump tool that this `before` runs, if its dump goes to the standard output, and so nowhere.
+    #[must_use]
+    pub fn discarded_dump(before: &[String]) -> Option<&str> {
+        let mut words = before.iter().flat_map(|word| word.split_whitespace());
+        let has_output = words.clone().any(|word| {
+            word.contains(['>', '|'])
+                || ["-f", "--file", "-r", "--result-file", "-T", "--tab"]
+                    .iter()
+                    .any(|option| word.starts_with(option))
+        });
+        let is_tool = |name: &&str| matches!(*name, "pg_dump" | "pg_dumpall" | "mysqldump" | "mariadb-dump");
+        words.find_map(|word| word.rsplit('/').next().filter(is_tool)).filter(|_| !has_output)
+    }
+
+    /// Whether this `before` may write a dump, beside which the files in use don't matter.
+    #[must_use]
+    pub fn may_dump(before: &[String]) -> bool {
+        !before.is_empty() && Self::discarded_dump(before).is_none()
+    }
+
+    /// The default of [`Self::max_pause_ms`]. Most database drivers give up after 5 s.
+    pub const MAX_PAUSE_MS_DEFAULT: u64 = 2_000;
+    /// The maximum of [`Self::max_pause_ms`].
+    pub const MAX_PAUSE_MS_MAX: u64 = 60_000;
     /// How many backups are kept by default.
     pub const KEEP_DEFAULT: u32 = 7;
     /// Maximum entries of [`Self::exclude`].
@@ -82,6 +109,26 @@ impl BackupSpec {
             _ if self.off => None,
             Some(schedule) => schedule.next_after(after_ms),
             None => Some(after_ms.saturating_add(DAY_MS)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dump_needs_a_file() {
+        for (before, is_kept) in [
+            (&["pg_dumpall", "-U", "postgres"][..], false),
+            (&["sh", "-c", "/usr/bin/mysqldump --all-databases"], false),
+            (&["pg_dump", "shop", "-f", "dump.sql"], true),
+            (&["sh", "-c", "mariadb-dump shop >dump.sql"], true),
+            (&["./dump"], true),
+            (&[], false),
+        ] {
+            let before = Vec::from_iter(before.iter().map(ToString::to_string));
+            assert_eq!(BackupSpec::may_dump(&before), is_kept, "{before:?}");
         }
     }
 }

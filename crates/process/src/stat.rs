@@ -7,6 +7,8 @@ use std::fs;
 pub struct Stat {
     /// Whether it has ended, and its parent has not waited for it.
     pub ended: bool,
+    /// The letter for its state, such as `T` for a stopped one.
+    pub state: char,
     /// Pid of the process that started it, or took it over.
     pub parent: u32,
     /// Id of its process group.
@@ -29,10 +31,11 @@ impl Stat {
         let (_, rest) = text.rsplit_once(')')?;
         // Hosts read this for every process of the machine, so the 30 fields after the start time are left alone.
         let mut fields = rest.split_ascii_whitespace();
-        let ended = matches!(fields.next()?, "Z" | "X" | "x");
+        let state = fields.next()?.chars().next()?;
         let mut after = |skipped: usize| fields.nth(skipped)?.parse::<u64>().ok();
         Some(Self {
-            ended,
+            ended: matches!(state, 'Z' | 'X' | 'x'),
+            state,
             parent: after(0)?.try_into().ok()?,
             group: after(0)?.try_into().ok()?,
             // utime, stime, cutime, cstime.
@@ -56,7 +59,7 @@ mod tests {
     #[test]
     fn a_name_may_hold_anything() {
         let text = "7 (a) b) S 1 77 7 0 -1 4 1 0 0 0 3 2 1 4 20 0 1 0 12345 0 0";
-        let stat = Stat { ended: false, parent: 1, group: 77, ticks: 10, start_time: 12345 };
+        let stat = Stat { ended: false, state: 'S', parent: 1, group: 77, ticks: 10, start_time: 12345 };
         assert_eq!(Stat::parse(text), Some(stat));
         assert_eq!(Stat::parse("9 (x"), None);
         assert!(pids().contains(&std::process::id()));

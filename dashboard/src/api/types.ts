@@ -362,6 +362,8 @@ export type BackupSpec = {
   exclude?: string[];
   /** How many are kept. Default: 7. */
   keep?: number | null;
+  /** How long the service may be paused for a snapshot of its files in use. Default: 2 s; 0: no snapshots. */
+  max_pause_ms?: number | null;
   /** Whether there are none. */
   off?: boolean;
   /** When they are made. Default: a day after the previous one. */

@@ -2,14 +2,21 @@
 
 use super::HostView;
 use crate::backups::hook;
+use crate::backups::pause::Pause;
+use crate::family::ProcessFamily;
+use crate::instance::InstanceSnapshot;
+use crate::procfs::is_alive;
+use crate::program::INSTANCE_VARIABLE;
 use crate::sandbox::vm::GUEST_BUSYBOX;
 use crate::streams::ExecTarget;
 use crate::supervisor::State;
 use crate::volumes;
-use atoll_backup::{Annotations, ArchiveFolder, DumpState};
+use atoll_backup::{Annotations, ArchiveFolder, DumpState, WriterPause};
+use atoll_model::{BackupSpec, ObjectId};
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{ArchiveAnswer, ArchiveLog, BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -60,6 +67,8 @@ impl HostView {
             blocking(move || archive.map(|archive| continue_archive(archive, start)).transpose()).await?;
         question.exclude.extend(Some(question.archive.clone()).filter(|path| !path.is_empty()));
         let exclude = question.exclude.clone();
+        let pause_ms = question.max_pause_ms.unwrap_or(BackupSpec::MAX_PAUSE_MS_DEFAULT);
+        let pause = (pause_ms > 0).then(|| self.writer_pause(set.clone(), Duration::from_millis(pause_ms)));
         let check = blocking(move || {
             volumes.check_for_backup(&set, has_backups, &exclude).map(|empty_volumes| Annotations {
                 generation: volumes.next_generation(&set, &latest),
@@ -67,7 +76,43 @@ impl HostView {
                 empty_volumes,
             })
         });
-        self.backups.clone().back_up(folder, question, archive, check).await
+        self.backups.clone().back_up(folder, question, archive, pause, check).await
+    }
+
+    /// Pauses the instances that write to a set at that time, and says so in their output.
+    fn writer_pause(&self, set: ObjectId, duration_max: Duration) -> WriterPause {
+        let (board, pauses) = (Arc::clone(&self.board), self.metrics.backup_pauses.clone());
+        let begin = move || {
+            let writer = |InstanceSnapshot { saved, log, .. }: &InstanceSnapshot| {
+                let writes = saved.volumes.as_ref() == Some(&set)
+                    || (saved.shared_volumes.as_ref() == Some(&set)
+                        && saved.spec.shared_volumes.iter().any(|volume| !volume.read_only));
+                let root =
+                    saved.root_process().filter(|root| writes && is_alive(root.pid, root.start_time))?;
+                Some((
+                    ProcessFamily::new(root.pid, INSTANCE_VARIABLE, saved.instance.as_str()),
+                    Arc::clone(log),
+                ))
+            };
+            let (families, logs): (Vec<_>, Vec<_>) =
+                board.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(writer).unzip();
+            if families.is_empty() {
+                return Err(io::Error::other("the host sees no process of the service"));
+            }
+            pauses.inc();
+            let on_end = move |duration: Duration| {
+                let line =
+                    format!("atoll: paused for {} ms, for a backup's snapshot\n", duration.as_millis());
+                logs.iter().for_each(|log| drop(log.append(&line)));
+            };
+            match Pause::begin(&families, duration_max, on_end) {
+                Ok(pause) => Ok(Box::new(pause) as _),
+                Err(cause) => {
+                    Err(io::Error::other(format!("the service's processes can't be paused: {cause}")))
+                }
+            }
+        };
+        WriterPause { duration_max, begin: Box::new(begin) }
     }
 
     /// Moves the files of `backup.archive` to the storage.
@@ -162,7 +207,7 @@ async fn open_archive(volumes: &Path, path: &str) -> Result<Option<ArchiveFolder
 fn continue_archive(
     archive: ArchiveFolder,
     (start_ms, earlier_ms): (u64, Option<u64>),
-) -> std::io::Result<(ArchiveFolder, u64)> {
+) -> io::Result<(ArchiveFolder, u64)> {
     match earlier_ms.filter(|_| archive.position().is_some()) {
         Some(from_ms) => Ok((archive, from_ms)),
         None => archive.set_position(start_ms).map(|()| (archive, start_ms)),

@@ -38,7 +38,7 @@ impl Shortages {
         };
         let dump = || {
             format!(
-                "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: the database's own files may be wrong even if it starts, so drop its databases, load the dump, and then delete it"
+                "a restore has put a dump into `{RESTORED_DUMP_FOLDER}` of its volume, and has not loaded it: if the backup was marked or lacks the database's own files, drop its databases and load the dump; then delete the folder"
             )
         };
         let image = match (self.has_read_only_volumes, self.lacks_reservation) {

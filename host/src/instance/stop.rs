@@ -6,9 +6,7 @@ use crate::process::{Process, SavedProcess};
 use crate::state::{InstanceRecord, SavedKill};
 use atoll_process::clock;
 use atoll_process::stat::Stat;
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
@@ -82,11 +80,8 @@ impl Instance {
     }
 
     pub(super) async fn append_output(&mut self, line: String) {
-        let path = self.output.log.path().to_owned();
-        let append = move || {
-            OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(line.as_bytes())
-        };
-        if let Ok(Err(cause)) = tokio::task::spawn_blocking(append).await {
+        let log = Arc::clone(&self.output.log);
+        if let Ok(Err(cause)) = tokio::task::spawn_blocking(move || log.append(&line)).await {
             warn!(instance = %self.saved.instance, %cause, "its output does not say why it has ended");
         }
     }

@@ -3,8 +3,8 @@
 use super::times::{Times, TimesFile};
 use rustix::fs::FallocateFlags;
 use std::fs::{File, Metadata, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -105,6 +105,11 @@ impl LogFile {
     #[must_use]
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Adds a line of the host's own. Blocks.
+    pub(crate) fn append(&self, line: &str) -> io::Result<()> {
+        OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?.write_all(line.as_bytes())
     }
 
     pub(super) fn bytes_max(&self) -> u64 {

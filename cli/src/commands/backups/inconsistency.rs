@@ -27,8 +27,8 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
             continue;
         }
         out::note(
-            "  a dump from `backup.before` is consistent, and `backup.exclude` leaves out the files in use; for others, \
-             choose a quiet time with `backup.schedule`",
+            "  a database needs a longer `backup.max_pause`, or a `backup.before` that writes a dump to $ATOLL_DUMP_DIR; \
+             `backup.exclude` leaves out a temporary file, and `backup.schedule` chooses a quiet time",
         );
     }
 }

@@ -105,6 +105,9 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     for (key, what) in spec.container_faults() {
         faults.add(at(key), what);
     }
+    if spec.backup.max_pause_ms.is_some_and(|ms| ms > BackupSpec::MAX_PAUSE_MS_MAX) {
+        faults.add(at("backup.max_pause_ms"), "a backup may pause a service for a minute at most");
+    }
     if spec.backup.exclude.len() > BackupSpec::EXCLUDE_MAX {
         faults.add(at("backup.exclude"), format!("at most {} paths", BackupSpec::EXCLUDE_MAX));
     }

@@ -246,7 +246,7 @@ impl Apps {
             let lacks_dump = || {
                 store
                     .read(|store| backup_spec(store, &set.cluster))
-                    .is_some_and(|spec| spec.before.is_empty())
+                    .is_some_and(|spec| !atoll_model::BackupSpec::may_dump(&spec.before))
             };
             if let Some(summary) = backups.incompleteness() {
                 warnings.insert(set.cluster, judge::incomplete_backup(&backups.cluster, &summary));

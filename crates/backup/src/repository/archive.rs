@@ -2,8 +2,8 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
-use crate::Annotations;
 use crate::source::{BackupSource, FileVersions, FirstReadError, Inconsistency, Selection};
+use crate::{Annotations, WriterPause};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
     BackupOptions, LimitOption, OpenStatus, ParentOptions, PruneOptions, Repository as Restic,
@@ -30,10 +30,10 @@ impl Repository {
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        self.back_up_annotated(folder, &Annotations::default(), exclude, retention, read_back)
+        self.back_up_annotated(folder, &Annotations::default(), exclude, retention, read_back, None)
     }
 
-    /// The same with annotations, which the backup keeps.
+    /// The same with annotations, which the backup keeps. With `pause`, a database in use gets a snapshot.
     ///
     /// # Errors
     /// As for [`Self::back_up`].
@@ -44,6 +44,7 @@ impl Repository {
         exclude: &[String],
         retention: Retention,
         read_back: ReadBack,
+        pause: Option<&WriterPause>,
     ) -> Result<Vec<StoredBackup>, BackupError> {
         let selection = Selection {
             folder,
@@ -51,6 +52,7 @@ impl Repository {
             exclude,
             versions: Some(FileVersions::begin(folder)),
             annotations,
+            pause,
         };
         self.archive(&selection, retention, read_back)
     }
@@ -87,6 +89,7 @@ impl Repository {
                 exclude: &[],
                 versions: None,
                 annotations: &Annotations::default(),
+                pause: None,
             },
             retention,
             read_back,
@@ -129,17 +132,32 @@ impl Repository {
         let staged = Self { storage: Arc::<SnapshotStaging>::clone(&staging), ..self.clone() };
         // The library trusts that the unchanged folders of the previous backup are still there.
         let parent = ParentOptions::default().force(follows_repair);
-        let (mut snapshot, mut inconsistency) = staged.pass(restic, selection, parent)?;
-        for _ in 1..PASSES_MAX {
-            if !inconsistency.as_ref().is_some_and(Inconsistency::is_transient) {
-                break;
-            }
+        let (mut snapshot, mut inconsistency) = staged.pass(restic, selection, parent, None)?;
+        let mut repeat = |source| {
             let StoredBackup { id, added_bytes, .. } = kept(&snapshot);
-            (snapshot, inconsistency) =
-                staged.pass(restic, selection, ParentOptions::default().parents(vec![id]))?;
-            snapshot.summary.iter_mut().for_each(|summary| summary.data_added_packed += added_bytes);
+            let parent = ParentOptions::default().parents(vec![id]);
+            staged.pass(restic, selection, parent, source).map(|(next, inconsistency)| {
+                snapshot = next;
+                snapshot.summary.iter_mut().for_each(|summary| summary.data_added_packed += added_bytes);
+                inconsistency
+            })
+        };
+        for _ in 1..PASSES_MAX {
+            if inconsistency.as_ref().is_some_and(Inconsistency::is_transient) {
+                inconsistency = repeat(None)?;
+            }
         }
-        snapshot.description = selection.annotations.warning(inconsistency.map(|cause| cause.to_string()));
+        let has_database = inconsistency.as_ref().is_some_and(|cause| !cause.is_transient());
+        let warning = match selection
+            .pause
+            .filter(|_| has_database)
+            .map(|pause| BackupSource::snapshot(selection, pause))
+        {
+            Some(Ok(source)) => repeat(Some(source))?.map(|cause| cause.to_string()),
+            Some(Err(error)) => inconsistency.map(|cause| format!("{cause}; no snapshot: {error}")),
+            None => inconsistency.map(|cause| cause.to_string()),
+        };
+        snapshot.description = selection.annotations.warning(warning);
         self.check(restic, vec![snapshot.tree], read_back)?;
         if let Some(generation) = selection.annotations.generation {
             snapshot.tags.add(format!("{GENERATION_TAG}{generation}"));
@@ -152,17 +170,18 @@ impl Repository {
         staging.commit_last().map_err(BackupError::Failed)
     }
 
-    /// Stores the files that differ from those of the parent.
+    /// Stores the files that differ from those of the parent. Without a source, it reads them as they are.
     fn pass(
         &self,
         restic: &Restic<OpenStatus>,
         selection: &Selection<'_>,
         parent: ParentOptions,
+        source: Option<BackupSource>,
     ) -> Result<(SnapshotFile, Option<Inconsistency>), BackupError> {
         let unsound = |error| BackupError::Storage(BackupError::from(error).to_string());
         let indexed = self.reopen(restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
         indexed.get_all_snapshots().map_err(unsound)?;
-        let source = BackupSource::new(selection)?;
+        let source = source.map_or_else(|| BackupSource::new(selection), Ok)?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
         // By default it has this process's arguments, which could make its file too large for control's listing.
         let snapshot = SnapshotOptions::default().host("atoll".to_owned()).command("atoll".to_owned());

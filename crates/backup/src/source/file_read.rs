@@ -3,6 +3,7 @@
 //! Its content can't show that, but the time afterwards does: the program finishes its write. So a read counts if the
 //! file then stays unchanged for a while, or only gets further lines, as a log does.
 
+use super::root::Root;
 use super::sqlite::change_time;
 use std::fs::{File, Metadata};
 use std::io;
@@ -11,7 +12,8 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-/// As for git, a file is binary if so many of its first bytes have a zero.
+/// As for git, a file is binary if so many of its first bytes have a zero. The last ones count too: the full pages of
+/// PostgreSQL's commit log have none.
 const SAMPLE_BYTES: usize = 8_000;
 /// The longest expected pause within a write.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +53,7 @@ impl FileRead {
     }
 
     pub(super) fn is_binary(&self) -> bool {
-        self.head.contains(&0)
+        self.head.contains(&0) || self.tail.contains(&0)
     }
 
     /// Whether no write can have been under way. `after` is from the end of the read.
@@ -67,7 +69,13 @@ impl FileRead {
 
     /// Judges the read by the file that has this path now. Call it after [`Self::remaining_pause`]. It may watch the
     /// file until `deadline`.
-    pub(super) fn is_torn(&self, path: &Path, file: &File, deadline: Instant) -> io::Result<bool> {
+    pub(super) fn is_torn_at(&self, root: &Root, path: &Path, deadline: Instant) -> bool {
+        let verdict = root.open(path).and_then(|file| self.is_torn(path, &file, deadline));
+        // Only a file that is gone can't have been written since.
+        verdict.unwrap_or_else(|error| error.kind() != io::ErrorKind::NotFound)
+    }
+
+    fn is_torn(&self, path: &Path, file: &File, deadline: Instant) -> io::Result<bool> {
         let (before, now) = (&self.before, file.metadata()?);
         let version = |metadata: &Metadata| (metadata.len(), metadata.modified().ok());
         // A program that renames a new file into place has not written to the one that was read.

@@ -3,8 +3,8 @@
 //! A copy counts only if the main file and the journals' headers have not changed while it was made. SQLite recovers
 //! from it as from a crash. The locks only make that likely, so a program that ignores them can't cause a torn copy.
 
+use super::copy::{FileCopy, ScratchFile};
 use super::root::Root;
-use crate::disk::spare_bytes;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use std::fs::{File, Metadata};
@@ -12,6 +12,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -36,15 +37,14 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long commits may wait outside of WAL mode. Most drivers give up after 5 s.
 const COMMIT_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Writes within one tick of the kernel's clock get the same time.
-const CLOCK_TICK: Duration = Duration::from_millis(12);
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CLOCK_TICK: Duration = Duration::from_millis(12);
 /// The room that is left to a write-ahead log, or half of what it had.
 const LOG_MARGIN_BYTES: u64 = 64 << 20;
 
-pub(super) struct FileCopy {
+pub(super) struct DatabaseFile {
     /// The journal's suffix, such as `-wal`; empty for the main file.
     pub suffix: &'static str,
-    pub file: File,
+    pub copy: FileCopy,
     /// The original's.
     pub metadata: Metadata,
 }
@@ -79,8 +79,8 @@ pub(super) fn change_time(metadata: &Metadata) -> SystemTime {
 }
 
 /// Copies the main file, and the journals that it has.
-pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
-    let copy = root.temporary_file()?;
+pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<DatabaseFile>> {
+    let mut copy = FileCopy::new(&ScratchFile::new(root)?);
     let free_bytes_min = (free_bytes(&root.open(path)?)? / 2).min(LOG_MARGIN_BYTES);
     for attempt in 0..ATTEMPTS_MAX {
         // Closing these files releases their locks.
@@ -91,21 +91,22 @@ pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
         let _locked_index = index.filter(|index| lock(index, &WAL_READ_LOCKS));
         let copier = Copier {
             root,
+            scratch: ScratchFile::new(root)?,
             deadline: (is_locked && !is_wal).then(|| Instant::now() + COMMIT_DELAY_MAX),
             free_bytes_min: if is_locked && is_wal { free_bytes_min } else { 0 },
         };
 
         let metadata = main.metadata()?;
         sleep(CLOCK_TICK.saturating_sub(change_time(&metadata).elapsed().unwrap_or_default()));
-        copier.update(&copy, &main, metadata.len())?;
+        copier.update(&mut copy, &main, metadata.len())?;
         let journals = copier.journals(path)?;
         let version = |metadata: &Metadata| (metadata.ino(), metadata.len(), change_time(metadata));
         // A write sets the time before its data is there, and some file systems count only seconds. So the content is
         // compared too, unless commits are waiting.
         let is_unchanged = version(&root.open(path)?.metadata()?) == version(&metadata)
-            && (copier.deadline.is_some() || !copier.update(&copy, &main, metadata.len())?);
+            && (copier.deadline.is_some() || !copier.update(&mut copy, &main, metadata.len())?);
         if let Some(mut copies) = journals.filter(|_| is_unchanged) {
-            copies.push(FileCopy { suffix: "", file: copy, metadata });
+            copies.push(DatabaseFile { suffix: "", copy, metadata });
             return Ok(copies);
         }
     }
@@ -114,6 +115,8 @@ pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
 
 struct Copier<'a> {
     root: &'a Root,
+    /// Holds the journals of one attempt.
+    scratch: Arc<ScratchFile>,
     deadline: Option<Instant>,
     /// The room that the database's disk must keep. Its log grows while checkpoints are held off.
     free_bytes_min: u64,
@@ -121,34 +124,27 @@ struct Copier<'a> {
 
 impl Copier<'_> {
     /// Returns `None` if a journal was begun anew meanwhile, which changes the random numbers in its header.
-    fn journals(&self, path: &Path) -> io::Result<Option<Vec<FileCopy>>> {
+    fn journals(&self, path: &Path) -> io::Result<Option<Vec<DatabaseFile>>> {
         let mut copies = Vec::new();
         for suffix in JOURNALS {
             let journal = match self.root.open(&with_suffix(path, suffix)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 result => result?,
             };
-            let (before, metadata, file) =
-                (header(&journal)?, journal.metadata()?, self.root.temporary_file()?);
-            self.update(&file, &journal, metadata.len())?;
+            let (before, metadata, mut copy) =
+                (header(&journal)?, journal.metadata()?, FileCopy::new(&self.scratch));
+            self.update(&mut copy, &journal, metadata.len())?;
             if header(&journal)? != before {
                 return Ok(None);
             }
-            copies.push(FileCopy { suffix, file, metadata });
+            copies.push(DatabaseFile { suffix, copy, metadata });
         }
         Ok(Some(copies))
     }
 
-    /// Writes only the chunks that differ, so that an attempt with locks does little more than read. Returns
-    /// whether there were any.
-    fn update(&self, copy: &File, original: &File, bytes: u64) -> io::Result<bool> {
-        if bytes.saturating_sub(copy.metadata()?.len()) > spare_bytes(&self.root.scratch)? {
-            return Err(io::Error::other("the host's disk has no room for a copy"));
-        }
-        copy.set_len(bytes)?;
-        let (mut new, mut old, mut offset) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES], 0);
-        let mut differs = false;
-        loop {
+    /// Returns whether the copy has changed.
+    fn update(&self, copy: &mut FileCopy, original: &File, bytes: u64) -> io::Result<bool> {
+        copy.update(original, bytes, |_| {
             if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 return Err(io::Error::other(
                     "its commits would wait too long; use `PRAGMA journal_mode=WAL`",
@@ -159,17 +155,8 @@ impl Copier<'_> {
                     "its log would fill the volume meanwhile; raise the volume's `size`",
                 ));
             }
-            let length = copy.read_at(&mut old, offset)?;
-            let length = original.read_at(&mut new[..length], offset)?;
-            if length == 0 {
-                return Ok(differs);
-            }
-            if new[..length] != old[..length] {
-                copy.write_all_at(&new[..length], offset)?;
-                differs = true;
-            }
-            offset += length as u64;
-        }
+            Ok(())
+        })
     }
 }
 

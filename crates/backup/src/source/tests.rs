@@ -100,6 +100,7 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
         exclude,
         versions: Some(super::FileVersions::begin(data.path())),
         annotations: &crate::Annotations::default(),
+        pause: None,
     })
     .unwrap();
     let start = SystemTime::now();
@@ -223,7 +224,7 @@ fn a_database_without_a_snapshot_marks_the_backup_if_its_journal_changes() {
         let (data, source) = source_of(&[("db", "\0")]);
         source.entries().for_each(drop);
         source
-            .0
+            .context
             .writes
             .as_ref()
             .unwrap()

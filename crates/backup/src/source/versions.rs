@@ -32,11 +32,16 @@ impl FileVersions {
         }
     }
 
+    /// Whether a file with this change time gets another at any further write.
+    pub(super) fn is_settled(&self, changed: SystemTime) -> bool {
+        changed < self.settled_before
+    }
+
     /// Adds the inode to the change time, since the library ignores that, and the nonce unless the file has settled.
     /// Backups of earlier releases have neither, so none of their contents is trusted.
     pub(super) fn stamp(&self, file: &mut Metadata) {
         let Some(changed) = file.ctime.map(SystemTime::from) else { return };
-        let nonce = if changed < self.settled_before { 0 } else { self.nonce };
+        let nonce = if self.is_settled(changed) { 0 } else { self.nonce };
         let offset = Duration::from_nanos(1 + (file.inode ^ nonce) % OFFSET_NANOS_MAX);
         file.ctime = Timestamp::try_from(changed + offset).ok().or(file.ctime);
     }

@@ -163,12 +163,7 @@ impl ConcurrentWrites {
         let reads = std::mem::take(&mut self.observations().recent_reads);
         sleep(reads.iter().map(|(_, read)| read.remaining_pause()).max()?);
         let deadline = Instant::now() + PAUSE_MAX;
-        let is_torn = |(path, read): &(PathBuf, FileRead)| {
-            let verdict = root.open(path).and_then(|file| read.is_torn(path, &file, deadline));
-            // Only a file that is gone can't have been written since.
-            verdict.unwrap_or_else(|error| error.kind() != io::ErrorKind::NotFound)
-        };
-        reads.into_iter().find(is_torn).map(|(path, _)| path)
+        reads.into_iter().find(|(path, read)| read.is_torn_at(root, path, deadline)).map(|(path, _)| path)
     }
 
     /// Finds a file that is older than the pass, and was not listed under any name, or a folder that was

@@ -459,6 +459,12 @@ pub(crate) const BACKUP: KeyTable = key_table! {
         text: "Files and folders that are left out, each beginning with a volume's name; no wildcards. Together with \
             `before`, a backup fails while the service does not run",
     }
+    "max_pause" {
+        example: r#"max_pause = "10s""#,
+        default: r#"`"2s"`"#,
+        text: "How long the service may be paused for a [snapshot](../guides/apps/volumes.md#back-up-a-database) of \
+            its files in use; a minute at most. `\"0s\"` turns snapshots off",
+    }
     "archive" {
         example: r#"archive = "data/archive""#,
         default: "none",

@@ -41,6 +41,15 @@ pub(crate) fn read(
     BackupSpec {
         off: false,
         archive,
+        max_pause_ms: table
+            .duration_ms(
+                "max_pause",
+                BackupSpec::MAX_PAUSE_MS_DEFAULT,
+                0,
+                BackupSpec::MAX_PAUSE_MS_MAX,
+                problems,
+            )
+            .filter(|ms| *ms != BackupSpec::MAX_PAUSE_MS_DEFAULT),
         exclude,
         schedule: read_cron(&table, problems),
         keep: table
@@ -83,6 +92,7 @@ mod tests {
         for (keys, error) in [
             ("run = [\"./db\"]\nbackup = false".to_owned(), "nothing to back up"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nkeep = 0"), "keep"),
+            (format!("run = [\"./db\"]\nbackup.max_pause = \"2m\"\n{volume}"), "max_pause"),
             (format!("run = [\"./db\"]\nbackup.exclude = [\"live\"]\n{volume}"), "name of a volume"),
             (format!("run = [\"./db\"]\nbackup.exclude = [\"data/*.log\"]\n{volume}"), "wildcards"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nschedule = \"0 3\""), "no cron line"),

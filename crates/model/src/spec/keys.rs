@@ -539,6 +539,11 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             scope: Scope::OwnHosts,
             field: "backup.archive",
             is_used: |spec| spec.backup.archive.is_some(),
+        }, Requirement {
+            feature: Feature("backup-snapshots"),
+            scope: Scope::OwnHosts,
+            field: "backup.max_pause_ms",
+            is_used: |spec| spec.backup.max_pause_ms.is_some(),
         }],
     }
     "release" {

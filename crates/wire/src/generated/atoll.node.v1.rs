@@ -950,6 +950,9 @@ pub struct BackUpVolumes {
     /// The repository may have the archive of a log, whose unused files are to be removed.
     #[prost(bool, tag = "12")]
     pub has_archive: bool,
+    /// BackupSpec.max_pause_ms
+    #[prost(uint64, optional, tag = "13")]
+    pub max_pause_ms: ::core::option::Option<u64>,
     /// Files and folders that are left out, each as VOLUME/PATH.
     #[prost(string, repeated, tag = "90")]
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

@@ -77,6 +77,21 @@ port = false
 restart = "on-failure"
 "#;
 
+/// Writes each number to two binary files, and notes at its start which ones they have.
+const COUNTER: &str = r#"manifest = 2
+app = "counter"
+regions.cdg.min = 1
+
+[service.db]
+SOURCE
+run = ["sh", "-c", '''cd $VOLUME_DATA; busybox cat a z >found; i=0
+while i=$$((i + 1)); do printf '%09d\0' $$i 1<>a; printf '%09d\0' $$i 1<>z; done''']
+port = false
+volume = [{ name = "data" }]
+check = [{ kind = "exec", run = ["sh", "-c", "test -s $VOLUME_DATA/z"], timeout = "1m", grace = "5m" }]
+backup.max_pause = "1m"
+"#;
+
 const LIMITED: &str = r#"manifest = 2
 app = "limited"
 regions.cdg.min = 1
@@ -91,7 +106,7 @@ check = [{ kind = "tcp", grace = "5m" }]
 /// The name of a row in the manual, and a function that panics unless the runtime can do that.
 type Case = (&'static str, fn(&Runtime));
 
-const CASES: [Case; 20] = [
+const CASES: [Case; 21] = [
     ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
     ("exec", |runtime| {
         let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
@@ -190,6 +205,24 @@ const CASES: [Case; 20] = [
             runtime.platform.instances("sleeper").iter().any(|one| one["asleep"] == true && one["pid"] == 0)
         });
         assert_eq!(runtime.visit("sleeper"), "198.18.0.3");
+    }),
+    ("snapshots", |runtime| {
+        runtime.deploy(COUNTER);
+        let mut warnings = String::new();
+        // The writer may get no CPU time during so short a backup.
+        wait_until("a backup pauses it", TIMEOUT, || {
+            warnings = runtime.atoll(&["backups", "create", "counter/db"]).expect_code(0).stderr;
+            runtime.atoll(&["logs", "counter"]).stdout.contains("atoll: paused for")
+        });
+        assert!(!warnings.contains("inconsistent"), "{warnings}");
+        let backups = runtime.platform.api("/v1/backups?app=counter");
+        let _done = runtime.atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+        let found =
+            runtime.atoll(&["exec", "counter/db", "--", "sh", "-c", "busybox cat $VOLUME_DATA/found"]).stdout;
+        let numbers =
+            Vec::from_iter(found.split_terminator('\0').map(|number| number.parse::<u64>().unwrap()));
+        assert!(matches!(numbers[..], [a, z] if a == z || a == z + 1), "{numbers:?}");
+        let _done = runtime.atoll(&["delete", "counter", "--yes"]).expect_code(0);
     }),
     ("restart policy", |runtime| {
         runtime.deploy(ONE_OFF);

@@ -77,21 +77,6 @@ fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
 }
 
 #[test]
-fn backups_of_a_database_s_live_files_get_a_note() {
-    for (image, tool) in [
-        ("postgres:17", Some("add postgres")),
-        ("mariadb", Some("add mysql")),
-        ("mongo", Some("mongodump")),
-        ("redis", None),
-    ] {
-        let (_, import) = deployed(&format!("services: {{ db: {{ image: '{image}' }} }}"), &[]);
-        let note = import.notes.iter().find(|note| note.what.contains("files that are in use"));
-        assert_eq!(note.is_some(), tool.is_some(), "{image}");
-        assert!(note.zip(tool).is_none_or(|(note, tool)| note.what.contains(tool)), "{image}");
-    }
-}
-
-#[test]
 fn a_database_s_volume_follows_its_command() {
     for (image, command) in
         [("mariadb", "mariadbd --datadir=/d"), ("mongo", "--dbpath /d"), ("postgres:17", "-D /d/")]

@@ -125,7 +125,7 @@ fn the_last_backup_with_a_dump_or_with_the_data_of_a_volume_stays() {
         let empty_volumes = empty.iter().map(ToString::to_string).collect();
         let annotations = Annotations { generation: Some(number), dump, empty_volumes };
         let kept = repository
-            .back_up_annotated(data.path(), &annotations, &[], Retention::last(1), ReadBack::Sample)
+            .back_up_annotated(data.path(), &annotations, &[], Retention::last(1), ReadBack::Sample, None)
             .unwrap();
         assert_eq!(Vec::from_iter(kept.iter().map(|backup| backup.generation)), expected);
         assert_eq!(Annotations::is_incomplete(&kept.last().unwrap().warning), expected.len() > 1);
