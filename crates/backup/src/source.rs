@@ -33,7 +33,6 @@ use std::iter::{Flatten, Peekable};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
 use writes::{Change, ConcurrentWrites};
 
 /// The first file that could not be read, with the cause.
@@ -55,7 +54,7 @@ impl FirstReadError {
 pub(crate) struct BackupSource {
     context: Arc<ReadContext>,
     /// Takes the place of the folder's listing.
-    snapshot: Option<Snapshot>,
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 /// The files of one backup.
@@ -114,7 +113,7 @@ impl BackupSource {
             excluded: excluded.collect(),
             unreadable: FirstReadError::default(),
             versions,
-            writes: versions.map(|_| ConcurrentWrites::new(folder, SystemTime::now())),
+            writes: versions.map(|_| ConcurrentWrites::begin(folder)),
         });
         Ok(Self { context, snapshot: None })
     }
@@ -128,7 +127,7 @@ impl BackupSource {
         if let Some((writes, path)) = context.writes.as_ref().zip(snapshot.rewritten.as_ref()) {
             writes.note(Change::Rewritten, path);
         }
-        Ok(Self { context, snapshot: Some(snapshot) })
+        Ok(Self { context, snapshot: Some(Arc::new(snapshot)) })
     }
 
     /// Judges what was read. The error names a file that could not be read.
@@ -137,6 +136,15 @@ impl BackupSource {
         // A snapshot can't have missed a file.
         let listing = self.snapshot.is_none().then(|| self.context.list()).into_iter().flatten();
         unreadable.first().map_or_else(|| Ok(writes.as_ref().and_then(|one| one.finish(root, listing))), Err)
+    }
+
+    /// Says, after a pass without a finding, why its files may still not be from one moment.
+    pub(crate) fn find_related_changes(&self) -> Option<Inconsistency> {
+        self.context
+            .writes
+            .as_ref()
+            .filter(|_| self.snapshot.is_none())?
+            .find_related(self.context.list().flatten())
     }
 }
 
@@ -150,13 +158,12 @@ impl ReadSource for BackupSource {
 
     fn entries(&self) -> Self::Iter {
         let context = Arc::clone(&self.context);
-        match &self.snapshot {
-            Some(snapshot) => {
-                Box::new(snapshot.entries.clone().into_iter().map(move |(path, node, copy)| {
-                    let open = Some(File { path: path.clone(), copy, context: Arc::clone(&context) });
-                    Ok(ReadSourceEntry { path, node, open })
-                }))
-            }
+        match self.snapshot.clone() {
+            Some(snapshot) => Box::new((0..snapshot.entries.len()).map(move |index| {
+                let (path, node, copy) = snapshot.entries[index].clone();
+                let open = Some(File { path: path.clone(), copy, context: Arc::clone(&context) });
+                Ok(ReadSourceEntry { path, node, open })
+            })),
             None => Box::new(Entries {
                 files: context.list().peekable(),
                 copies: BTreeMap::new(),

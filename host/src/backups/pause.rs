@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -33,21 +33,26 @@ impl Pause {
         on_end: impl FnOnce(Duration) + Send + 'static,
     ) -> io::Result<Self> {
         let members = || BTreeSet::from_iter(families.iter().flat_map(ProcessFamily::members));
-        let (mut processes, mut new) = (StoppedProcesses::new()?, members());
-        let (began, mut seen) = (Instant::now(), BTreeSet::new());
+        let (processes, mut new) = (Arc::new(Mutex::new(Some(StoppedProcesses::new()?))), members());
+        let (began, (end, ended), timed) = (Instant::now(), mpsc::channel(), Arc::clone(&processes));
+        let timer = thread::Builder::new().name("pause".to_owned()).spawn(move || {
+            let _is_overdue = ended.recv_timeout(limit).is_err();
+            *timed.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            on_end(began.elapsed());
+        })?;
+        let (pause, mut seen) = (Self { end, timer: Some(timer) }, BTreeSet::new());
         // A process may fork until it has stopped.
         while !new.is_empty() {
-            processes.stop(&new, began + limit)?;
+            processes
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .as_mut()
+                .ok_or(io::ErrorKind::TimedOut)?
+                .stop(&new, began + limit)?;
             seen.append(&mut new);
             new = &members() - &seen;
         }
-        let (end, ended) = mpsc::channel();
-        let timer = thread::Builder::new().name("pause".to_owned()).spawn(move || {
-            let _is_overdue = ended.recv_timeout(limit.saturating_sub(began.elapsed())).is_err();
-            drop(processes);
-            on_end(began.elapsed());
-        })?;
-        Ok(Self { end, timer: Some(timer) })
+        Ok(pause)
     }
 }
 
@@ -93,7 +98,7 @@ impl StoppedProcesses {
                 thread::sleep(POLL_INTERVAL);
             }
             if Instant::now() > deadline {
-                return Err(io::Error::other("they did not stop within `backup.max_pause`"));
+                return Err(io::ErrorKind::TimedOut.into());
             }
         }
         Ok(())

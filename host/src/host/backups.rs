@@ -107,9 +107,10 @@ impl HostView {
             };
             match Pause::begin(&families, duration_max, on_end) {
                 Ok(pause) => Ok(Box::new(pause) as _),
-                Err(cause) => {
-                    Err(io::Error::other(format!("the service's processes can't be paused: {cause}")))
-                }
+                Err(cause) => Err(io::Error::new(
+                    cause.kind(),
+                    format!("the service's processes can't be paused: {cause}"),
+                )),
             }
         };
         WriterPause { duration_max, begin: Box::new(begin) }

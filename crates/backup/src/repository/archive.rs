@@ -33,7 +33,7 @@ impl Repository {
         self.back_up_annotated(folder, &Annotations::default(), exclude, retention, read_back, None)
     }
 
-    /// The same with annotations, which the backup keeps. With `pause`, a database in use gets a snapshot.
+    /// The same with annotations, which the backup keeps. With `pause`, files in use get a snapshot.
     ///
     /// # Errors
     /// As for [`Self::back_up`].
@@ -147,12 +147,9 @@ impl Repository {
                 inconsistency = repeat(None)?;
             }
         }
-        let has_database = inconsistency.as_ref().is_some_and(|cause| !cause.is_transient());
-        let warning = match selection
-            .pause
-            .filter(|_| has_database)
-            .map(|pause| BackupSource::snapshot(selection, pause))
-        {
+        let pause = selection.pause.filter(|_| inconsistency.is_some());
+        let inconsistency = inconsistency.filter(Inconsistency::is_marked);
+        let warning = match pause.map(|pause| BackupSource::snapshot(selection, pause)) {
             Some(Ok(source)) => repeat(Some(source))?.map(|cause| cause.to_string()),
             Some(Err(error)) => inconsistency.map(|cause| format!("{cause}; no snapshot: {error}")),
             None => inconsistency.map(|cause| cause.to_string()),
@@ -187,7 +184,8 @@ impl Repository {
         let snapshot = SnapshotOptions::default().host("atoll".to_owned()).command("atoll".to_owned());
         let snapshot = snapshot.to_snapshot()?;
         let snapshot = indexed.archive(&options, &source, snapshot, &[selection.folder.to_owned()])?;
-        Ok((snapshot, source.finish().map_err(BackupError::Unreadable)?))
+        let inconsistency = source.finish().map_err(BackupError::Unreadable)?;
+        Ok((snapshot, inconsistency.or_else(|| selection.pause.and_then(|_| source.find_related_changes()))))
     }
 }
 

@@ -8,9 +8,10 @@ use super::copy::{FileCopy, ScratchFile};
 use super::file_read::{self, FileRead};
 use super::sqlite::{CLOCK_TICK, change_time};
 use super::versions::FileVersions;
+use super::writes::RECENT_READS_MAX;
 use super::{ReadContext, walk};
-use rustic_core::LocalSourceSaveOptions;
 use rustic_core::repofile::Node;
+use rustic_core::{LocalSourceSaveOptions, ReadSourceEntry};
 use std::any::Any;
 use std::collections::HashMap;
 use std::fs::Metadata;
@@ -25,19 +26,19 @@ use std::time::{Duration, Instant, SystemTime};
 const ROUNDS_BEFORE_PAUSE: u32 = 2;
 const ROUNDS_MAX: u32 = 5;
 const PAUSES_MAX: u32 = 2;
-/// The listing is in memory twice.
+/// The listing is in memory, with paths and extended attributes of at most so many bytes in all.
 const ENTRIES_MAX: usize = 250_000;
+const NAME_BYTES_MAX: usize = 64 << 20;
 /// No host compares faster, so larger files in use are not copied in vain.
 const BYTES_PER_SECOND_MAX: f64 = 8e9;
-/// The files that are watched after the snapshot, and how often.
-const WATCHED_FILES_MAX: usize = 1_024;
+/// How often the files are looked at after the snapshot.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How a backup pauses the programs that write to its folder.
 pub struct WriterPause {
     /// The longest pause.
     pub duration_max: Duration,
-    /// Pauses them until the result is dropped, or for that time.
+    /// Pauses them until the result is dropped, or for that time. It fails with `TimedOut` if they don't stop by then.
     pub begin: Box<dyn Fn() -> io::Result<Box<dyn Any>> + Send>,
 }
 
@@ -86,8 +87,9 @@ struct ChangedFile {
     copy: FileCopy,
     /// The file's change time, if the copy is current for as long as that stays.
     settled_at: Option<SystemTime>,
-    /// The last read, unless the file had long been complete then.
-    read: Option<FileRead>,
+    /// Whether it may have been half written when it was last read.
+    is_recent: bool,
+    is_binary: bool,
     last_length: u64,
     has_shrunk: bool,
 }
@@ -104,23 +106,32 @@ struct Copier<'a> {
     start: FileVersions,
     scratch: Arc<ScratchFile>,
     files: HashMap<FileId, ChangedFile>,
+    /// The last reads of recent text files.
+    text_reads: HashMap<FileId, FileRead>,
+    began: SystemTime,
 }
 
 impl Snapshot {
     /// The error says why there is none, for the app's developer.
     pub(super) fn take(context: &ReadContext, start: FileVersions, pause: &WriterPause) -> io::Result<Self> {
-        let mut copier =
-            Copier { context, start, scratch: ScratchFile::new(&context.root)?, files: HashMap::new() };
+        let mut copier = Copier {
+            context,
+            start,
+            scratch: ScratchFile::new(&context.root)?,
+            files: HashMap::new(),
+            text_reads: HashMap::new(),
+            began: SystemTime::now(),
+        };
         let mut versions = FileVersions::begin(&context.root.path);
         copier.check_size(versions, pause.duration_max)?;
         let (mut pauses, mut last_round, mut is_too_slow) = (0, Duration::MAX, true);
         for round in 0..ROUNDS_MAX {
             let (began, is_paused) =
                 (Instant::now(), round >= ROUNDS_BEFORE_PAUSE && last_round < pause.duration_max);
-            let result = {
-                let _pause = is_paused.then(&pause.begin).transpose()?;
-                copier.round(versions, is_paused.then_some(began + pause.duration_max))
-            };
+            let result = is_paused
+                .then(&pause.begin)
+                .transpose()
+                .and_then(|_pause| copier.round(versions, is_paused.then_some(began + pause.duration_max)));
             (pauses, last_round) = (pauses + u32::from(is_paused), began.elapsed());
             match result {
                 Ok(Some(entries)) => return Ok(copier.finish(entries, versions)),
@@ -168,23 +179,36 @@ impl Copier<'_> {
         self.scratch.check_room(blocks.sum::<u64>().saturating_mul(512))
     }
 
-    fn list(&self, deadline: Option<Instant>) -> io::Result<Vec<Entry>> {
-        let mut entries = Vec::new();
-        let skip_if_gone = |error: &(dyn std::error::Error + 'static)| match walk::is_gone(error) {
-            true => Ok(()),
-            false => Err(io::Error::other(error.to_string())),
+    fn walk(&self, deadline: Option<Instant>) -> impl Iterator<Item = io::Result<Entry>> {
+        let unless_gone = |error: &(dyn std::error::Error + 'static)| {
+            (!walk::is_gone(error)).then(|| Err(io::Error::other(error.to_string())))
         };
-        for listed in self.context.list() {
-            check_deadline(deadline)?;
-            if entries.len() == ENTRIES_MAX {
-                return Err(io::Error::other(format!("the volumes have more than {ENTRIES_MAX} files")));
-            }
+        self.context.list().filter_map(move |listed| {
             match listed.map(|one| (one.depth(), LocalSourceSaveOptions::default().map_entry(one))) {
-                Ok((0, _)) => {}
-                Ok((_, Ok(entry))) => entries.push(Entry { path: entry.path, node: entry.node, copy: None }),
-                Ok((_, Err(error))) => skip_if_gone(&error)?,
-                Err(error) => skip_if_gone(&error)?,
+                Ok((0, _)) => None,
+                Ok((_, Ok(ReadSourceEntry { path, node, .. }))) => {
+                    Some(check_deadline(deadline).map(|()| Entry { path, node, copy: None }))
+                }
+                Ok((_, Err(error))) => unless_gone(&error),
+                Err(error) => unless_gone(&error),
             }
+        })
+    }
+
+    fn list(&self, deadline: Option<Instant>) -> io::Result<Vec<Entry>> {
+        let (mut entries, mut name_bytes) = (Vec::new(), 0);
+        for entry in self.walk(deadline) {
+            let entry = entry?;
+            let attributes = entry.node.meta.extended_attributes.iter();
+            name_bytes += entry.path.as_os_str().len()
+                + attributes
+                    .map(|one| one.name.len() + one.value.as_ref().map_or(0, Vec::len))
+                    .sum::<usize>();
+            if entries.len() == ENTRIES_MAX || name_bytes > NAME_BYTES_MAX {
+                let count = entries.len();
+                return Err(io::Error::other(format!("the volumes have more than {count} files")));
+            }
+            entries.push(entry);
         }
         Ok(entries)
     }
@@ -201,11 +225,14 @@ impl Copier<'_> {
                 result => differs |= result?,
             }
         }
-        let later = self.list(deadline)?;
+        let (mut later, mut is_unchanged) = (self.walk(deadline), true);
+        for entry in &entries {
+            let is_complete = entry.copy.is_some() || !entry.has_changed_after(start);
+            is_unchanged &=
+                later.next().transpose()?.is_some_and(|later| entry.is_same(&later)) && is_complete;
+        }
+        is_unchanged &= later.next().is_none();
         check_deadline(deadline)?;
-        let is_complete = |entry: &Entry| entry.copy.is_some() || !entry.has_changed_after(start);
-        let is_unchanged = entries.len() == later.len()
-            && entries.iter().zip(&later).all(|(entry, later)| entry.is_same(later) && is_complete(entry));
         // Without a pause, only the content shows writes through a memory map.
         Ok((is_unchanged && (deadline.is_some() || !differs)).then_some(entries))
     }
@@ -223,7 +250,8 @@ impl Copier<'_> {
         let file = self.files.entry(id).or_insert_with(|| ChangedFile {
             copy: FileCopy::new(&self.scratch),
             settled_at: None,
-            read: None,
+            is_recent: false,
+            is_binary: false,
             last_length: 0,
             has_shrunk: false,
         });
@@ -237,7 +265,13 @@ impl Copier<'_> {
             check_deadline(deadline)
         })?;
         file.settled_at = versions.is_settled(changed).then_some(changed);
-        file.read = (!read.is_settled(&metadata)).then_some(read);
+        // As in a pass, new files don't count: uploads would mark every backup.
+        file.is_recent = !read.is_settled(&metadata) && id.2.is_none_or(|created| created <= self.began);
+        file.is_binary = read.is_binary();
+        self.text_reads.remove(&id);
+        if file.is_recent && !file.is_binary && self.text_reads.len() < RECENT_READS_MAX {
+            self.text_reads.insert(id, read);
+        }
         Ok(differs)
     }
 
@@ -255,17 +289,14 @@ impl Copier<'_> {
     /// Watches the files that had just changed, while their programs go on. The binary files of a database grow too, but
     /// only one that is written anew also shrinks.
     fn find_rewritten(&mut self, entries: &[Entry]) -> Option<PathBuf> {
-        let root = &self.context.root;
-        let recent = entries.iter().filter_map(|entry| {
-            let id = entry.copy?;
-            Some((&entry.path, id, self.files.get_mut(&id)?.read.take()?, false))
-        });
-        let mut recent = Vec::from_iter(recent.take(WATCHED_FILES_MAX));
-        let duration = recent.iter().map(|(_, _, read, _)| read.remaining_pause()).max()?;
+        let recent = entries.iter().filter_map(|entry| Some((&entry.path, entry.copy?, false)));
+        let mut recent = Vec::from_iter(recent.filter(|(_, id, _)| self.files[id].is_recent));
+        recent.first()?;
+        let duration = self.text_reads.values().map(FileRead::remaining_pause).max().unwrap_or_default();
         let end = Instant::now() + duration.max(file_read::PAUSE_MAX);
         while Instant::now() < end {
             sleep(WATCH_INTERVAL);
-            for (path, id, _, has_grown) in &mut recent {
+            for (path, id, has_grown) in &mut recent {
                 let metadata = path.symlink_metadata().ok().filter(|metadata| identify(metadata) == *id);
                 if let Some((metadata, file)) = metadata.zip(self.files.get_mut(id)) {
                     file.note_length(metadata.len());
@@ -274,9 +305,11 @@ impl Copier<'_> {
             }
         }
         let deadline = Instant::now() + file_read::PAUSE_MAX;
-        let rewritten = recent.into_iter().find(|(path, id, read, has_grown)| match read.is_binary() {
-            true => *has_grown && self.files.get(id).is_some_and(|file| file.has_shrunk),
-            false => read.is_torn_at(root, path, deadline),
+        let rewritten = recent.into_iter().find(|(path, id, has_grown)| match self.files[id].is_binary {
+            true => *has_grown && self.files[id].has_shrunk,
+            false => {
+                self.text_reads.get(id).is_none_or(|read| read.is_torn_at(&self.context.root, path, deadline))
+            }
         });
         rewritten.map(|(path, ..)| path.clone())
     }

@@ -59,6 +59,12 @@ pub(super) fn side_files(path: &Path) -> impl Iterator<Item = PathBuf> {
     JOURNALS.into_iter().chain([WAL_INDEX]).map(|suffix| with_suffix(path, suffix))
 }
 
+/// The database of a journal or an index, or else the path itself.
+pub(super) fn main_file(path: &Path) -> PathBuf {
+    let strip = |suffix| path.to_str()?.strip_suffix(suffix);
+    JOURNALS.into_iter().chain([WAL_INDEX]).find_map(strip).map_or(path, Path::new).to_owned()
+}
+
 /// Whether a file of this size is a SQLite database that may be written during the backup.
 pub(super) fn is_in_use(root: &Root, path: &Path, bytes: u64) -> bool {
     bytes.is_multiple_of(PAGE_BYTES_MIN)

@@ -166,6 +166,27 @@ fn a_write_before_the_read_marks_the_backup_only_if_the_file_is_binary() {
 }
 
 #[test]
+fn a_write_to_a_dirty_page_of_a_memory_map_is_noticed() {
+    require!("python");
+    const WRITER: &str = "import mmap\nfile = open('pages', 'w+b'); file.truncate(9); pages = mmap.mmap(file.fileno(), 9)\n\
+                          pages[0] = 1; print(flush=True); input(); pages[0] = 2";
+    let data = tempfile::tempdir().unwrap();
+    let versions = Some(super::FileVersions::begin(data.path()));
+    let mut writer = start(WRITER, data.path());
+    let (paths, annotations) = (&[data.path().to_owned()], &crate::Annotations::default());
+    let selection =
+        Selection { folder: data.path(), paths, exclude: &[], versions, annotations, pause: None };
+    let source = BackupSource::new(&selection).unwrap();
+    std::io::Write::write_all(writer.stdin.as_mut().unwrap(), b"\n").unwrap();
+    assert!(writer.wait().unwrap().success());
+    assert_eq!(fs::read(data.path().join("pages")).unwrap()[0], 2);
+    read_all(&source);
+    if atoll_bundle::file_times::notes_mapped_writes(fs::File::open(data.path()).unwrap()) {
+        assert_eq!(warning(&source), "`pages` was written during the backup");
+    }
+}
+
+#[test]
 fn a_file_that_is_replaced_by_a_rename_does_not_mark_the_backup() {
     let (data, source) = source_of(&[("db.json", "{a: 1}")]);
     read_all(&source);
@@ -181,6 +202,27 @@ fn new_files_do_not_mark_the_backup() {
     read_all(&source);
     fs::write(data.path().join("late-upload"), "\0").unwrap();
     assert_eq!(warning(&source), "");
+}
+
+#[test]
+fn changes_of_several_files_need_a_snapshot() {
+    // The files that are written, or with `-` removed; whether that marks a backup without a snapshot.
+    for (names, expected) in [
+        (&["db", "db-wal", "db-shm", "logs/app.log", "logs/new.log"][..], None),
+        (&["uploads/new"], None),
+        (&["uploads/new", "uploads/next"], Some(false)),
+        (&["db-wal", "uploads/new"], Some(true)),
+        (&["db", "-uploads/old"], Some(true)),
+    ] {
+        let (data, source) = source_of(&["db", "logs/app.log", "uploads/old"].map(|name| (name, "")));
+        for name in names {
+            let write = || fs::write(data.path().join(name), "x");
+            name.strip_prefix('-')
+                .map_or_else(write, |name| fs::remove_file(data.path().join(name)))
+                .unwrap();
+        }
+        assert_eq!(source.find_related_changes().map(|cause| cause.is_marked()), expected, "{names:?}");
+    }
 }
 
 #[test]

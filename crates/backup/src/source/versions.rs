@@ -11,6 +11,13 @@ use std::time::{Duration, SystemTime};
 
 const OFFSET_NANOS_MAX: u64 = 100_000_000;
 
+/// Syncs the folder's file system, which cleans the pages of memory maps with one flush of the disk. Returns whether the
+/// next write to each then changes its file's times.
+pub(super) fn clean_mapped_pages(folder: &Path) -> bool {
+    std::fs::File::open(folder)
+        .is_ok_and(|folder| notes_mapped_writes(&folder) && rustix::fs::syncfs(&folder).is_ok())
+}
+
 /// The versions of files in one backup, over all of its passes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileVersions {
@@ -21,11 +28,10 @@ pub(crate) struct FileVersions {
 }
 
 impl FileVersions {
-    /// Syncs the folder's file system, which cleans the pages of memory maps with one flush of the disk.
+    /// Syncs the folder's file system.
     pub(crate) fn begin(folder: &Path) -> Self {
         let now = SystemTime::now();
-        let is_reliable = std::fs::File::open(folder)
-            .is_ok_and(|folder| notes_mapped_writes(&folder) && rustix::fs::syncfs(&folder).is_ok());
+        let is_reliable = clean_mapped_pages(folder);
         Self {
             settled_before: if is_reliable { now - SETTLED_AFTER } else { SystemTime::UNIX_EPOCH },
             nonce: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), now),

@@ -2,9 +2,10 @@
 
 use super::file_read::{FileRead, PAUSE_MAX};
 use super::root::Root;
-use super::sqlite::{self, change_time};
+use super::sqlite::{self, CLOCK_TICK, change_time};
+use super::versions::clean_mapped_pages;
 use ignore::DirEntry;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::fs::{File, Metadata};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,11 +16,19 @@ use std::thread::sleep;
 use std::time::{Instant, SystemTime};
 
 /// Maximum recently changed files that a pass follows up. A further pass has fewer, unless they keep changing.
-const RECENT_READS_MAX: usize = 1_024;
+pub(super) const RECENT_READS_MAX: usize = 1_024;
+
+/// Two would do, but a folder leaves them again once one of its files is seen to have changed.
+const RELATED_FILES_MAX: usize = 64;
 
 /// The ways in which a file can spoil a backup. The warning names the last one that has happened.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
+    /// It is one of several new files, of which the pass may have only some. That is normal for uploads, but a Git
+    /// repository may have a reference without its objects.
+    Added,
+    /// It has changed, and so has another file, as when a row of SQLite names an upload.
+    WithOthers,
     /// It was listed, and gone before its turn.
     Removed,
     /// It has come into a folder that was listed already.
@@ -43,13 +52,20 @@ pub(crate) struct Inconsistency {
 impl Inconsistency {
     /// Whether a further pass may avoid it. A binary file that changes in place is a database, which would again.
     pub(crate) fn is_transient(&self) -> bool {
-        self.change < Change::Written
+        matches!(self.change, Change::Removed | Change::Moved | Change::Rewritten)
+    }
+
+    /// Whether it marks a backup that gets no snapshot.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.change != Change::Added
     }
 }
 
 impl fmt::Display for Inconsistency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = match self.change {
+            Change::Added => "added",
+            Change::WithOthers => "one of several files that changed",
             Change::Removed => "removed or renamed",
             Change::Moved => "moved",
             Change::Rewritten => "rewritten",
@@ -93,7 +109,11 @@ fn identify_folder(entry: &DirEntry) -> Option<(u64, FolderIdentity)> {
 }
 
 impl ConcurrentWrites {
-    pub(super) fn new(folder: &Path, start: SystemTime) -> Self {
+    pub(super) fn begin(folder: &Path) -> Self {
+        let start = SystemTime::now();
+        // A write through a memory map then gets a time after the start, even if its page was dirty.
+        sleep(CLOCK_TICK);
+        clean_mapped_pages(folder);
         Self { folder: folder.to_owned(), start, observations: Mutex::default() }
     }
 
@@ -156,6 +176,37 @@ impl ConcurrentWrites {
         {
             self.note(Change::Rewritten, &path);
         }
+        self.observations().worst.clone()
+    }
+
+    /// Finds changes of several files since the start, which may belong together. Logs don't count, a SQLite database and
+    /// its journals are one file, and a folder stands for a file that was removed from it.
+    pub(super) fn find_related(&self, listing: impl Iterator<Item = DirEntry>) -> Option<Inconsistency> {
+        let (mut changed, mut existing) = (BTreeSet::<PathBuf>::new(), None);
+        for entry in listing {
+            let Some(metadata) = entry.metadata().ok().filter(|one| change_time(one) > self.start) else {
+                continue;
+            };
+            let path = sqlite::main_file(entry.path());
+            if let Some(folder) = path.parent() {
+                changed.remove(folder);
+            }
+            if path.extension().is_some_and(|extension| extension == "log") {
+                continue;
+            }
+            let is_new = path == entry.path() && metadata.created().is_ok_and(|time| time > self.start);
+            if metadata.is_file() && !is_new {
+                existing.get_or_insert_with(|| path.clone());
+            }
+            if changed.len() < RELATED_FILES_MAX {
+                changed.insert(path);
+            }
+        }
+        let first = changed.first().filter(|_| changed.len() > 1)?;
+        self.note(
+            if existing.is_some() { Change::WithOthers } else { Change::Added },
+            existing.as_ref().unwrap_or(first),
+        );
         self.observations().worst.clone()
     }
 

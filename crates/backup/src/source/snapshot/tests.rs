@@ -152,3 +152,26 @@ fn a_file_that_is_half_rewritten_marks_the_snapshot() {
         });
     }
 }
+
+#[test]
+fn a_reference_comes_with_the_file_that_it_names() {
+    let fixture = Fixture::new();
+    let step = |folder: &Path, number: u64| {
+        // A pass lists the objects long before it reads the reference.
+        fs::write(folder.join(format!("log/{number}")), "object\n").unwrap();
+        fs::write(folder.join("zz.lock"), format!("log/{number}")).unwrap();
+        fs::rename(folder.join("zz.lock"), folder.join("zz")).unwrap();
+        let _is_first = fs::remove_file(folder.join(format!("log/{}", number.wrapping_sub(1)))).is_err();
+    };
+    step(fixture.data.path(), 0);
+    let mut backups = 0;
+    fixture.back_up_during(step, &fixture.pause(LONG), |backup| {
+        let restored = tempfile::tempdir().unwrap();
+        fixture.repository().restore(&backup.id, restored.path()).unwrap();
+        let object = fs::read_to_string(restored.path().join("zz")).unwrap();
+        assert!(restored.path().join(object).exists(), "{backup:?}");
+        // A snapshot without a pause may meet a new file that is still empty.
+        backups += u32::from(backup.warning.is_empty());
+        backups == 2
+    });
+}
