@@ -49,6 +49,8 @@ enum Kind {
     Volume,
     Bind,
     Tmpfs,
+    /// A part of a volume. All of it in its place could expose the rest.
+    Subpath,
     Other,
 }
 
@@ -79,6 +81,7 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>
             Kind::Volume => add_volume(draft, one, &key, project),
             Kind::Bind => bind(draft, one, &key, project, notes),
             Kind::Tmpfs => tmpfs(draft, (one.line, &key), &one.path, notes),
+            Kind::Subpath => {}
             Kind::Other => notes.todo(one.line, &key, "only volumes, files and folders can be mounted"),
         }
     }
@@ -112,13 +115,17 @@ fn long(item: Node, key: &str, notes: &mut Notes) -> Attachment {
         _ => Kind::Other,
     };
     let (line, is_read_only) = (fields.line, fields.flag("read_only") == Some(true));
-    let part = "a part of a volume or of an image can't be mounted";
     let mut volume = fields.table("volume", notes);
-    volume.refuse(&[("subpath", part)], notes);
+    let subpath = volume.text("subpath").filter(|subpath| !subpath.text.is_empty());
+    if let Some(LocatedText { line, .. }) = subpath {
+        let what = "a part of a volume can't be mounted, so this mount is left out: give that folder a volume of its own";
+        notes.todo(line, &volume.path_of("subpath"), what);
+    }
+    let kind = if subpath.is_some() { Kind::Subpath } else { kind };
     let known =
         [("nocopy", "a new volume gets the image's files at its path"), ("labels", "volumes have no labels")];
     volume.finish_except("x-", &known, notes);
-    fields.refuse(&[("image", part)], notes);
+    fields.refuse(&[("image", "an image can't be mounted")], notes);
     // These say how Docker shares a folder of its machine.
     let known = [("bind", ""), ("consistency", ""), ("tmpfs", TMPFS_OPTIONS)];
     fields.finish_except("x-", &known, notes);

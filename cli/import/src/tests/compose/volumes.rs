@@ -77,6 +77,17 @@ fn redis_writes_a_snapshot_before_a_backup_if_it_depends_on_snapshots() {
 }
 
 #[test]
+fn a_part_of_a_volume_does_not_become_all_of_it() {
+    let text = "services:\n  app: { image: a, volumes: ['d:/data'] }\n  \
+                web: { image: b, volumes: [{ source: d, target: /srv, volume: { subpath: public } }] }\nvolumes: { d: {} }";
+    let (manifest, import) = imported(text, &[], None);
+    assert!(import.notes.iter().any(|note| note.what.contains("this mount is left out")));
+    assert!(
+        service(&manifest, "web").volumes.is_empty() && service(&manifest, "web").shared_volumes.is_empty()
+    );
+}
+
+#[test]
 fn a_database_s_volume_follows_its_command() {
     for (image, command) in
         [("mariadb", "mariadbd --datadir=/d"), ("mongo", "--dbpath /d"), ("postgres:17", "-D /d/")]
