@@ -91,6 +91,7 @@ pub(crate) struct InstanceSnapshot {
     pub(crate) surroundings: ExecContext,
     pub(crate) volume_limits: Vec<SizeLimit>,
     pub(crate) container: FirstProcess,
+    pub(crate) pause_end: crate::backups::pause::PauseEnd,
 }
 
 /// An instance, with its processes and its state.
@@ -350,6 +351,7 @@ impl Instance {
             sidecar: self.sidecar.status.clone(),
             queue: self.queue.length.clone(),
             container: self.program.container.clone(),
+            pause_end: self.program.pause_end.clone(),
             volume_limits: self.volume_limits(),
             surroundings: ExecContext {
                 folder: self.working_dir(),

@@ -414,6 +414,13 @@ impl Supervisor {
                     }
                 }
             }
+            Event::CheckSkipped { check, run } => {
+                if let Program::Running(running) = &mut self.program
+                    && run == self.run
+                {
+                    running.health.skipped(&self.policy.checks, now, check);
+                }
+            }
             Event::Restart(cause) => {
                 if matches!(self.program, Program::Running(_)) {
                     self.liveness.cause = Some(cause);

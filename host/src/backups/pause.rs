@@ -18,6 +18,20 @@ use std::time::{Duration, Instant};
 const WATCHDOG: &str = r#"trap '' HUP INT TERM; while read -r pid; do all="$pid $all"; done; for pid in $all; do kill -s CONT $pid; done"#;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// The end of an instance's present or last pause. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PauseEnd(Arc<Mutex<Option<Instant>>>);
+
+impl PauseEnd {
+    pub(crate) fn set(&self, time: Instant) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(time);
+    }
+
+    pub(crate) fn is_after(&self, time: Instant) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|end| end > time)
+    }
+}
+
 /// The processes continue when this is dropped, or at its limit: its owner may be waiting for a slow disk.
 #[derive(Debug)]
 pub(crate) struct Pause {

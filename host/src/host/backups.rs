@@ -83,7 +83,7 @@ impl HostView {
     fn writer_pause(&self, set: ObjectId, duration_max: Duration) -> WriterPause {
         let (board, pauses) = (Arc::clone(&self.board), self.metrics.backup_pauses.clone());
         let begin = move || {
-            let writer = |InstanceSnapshot { saved, log, .. }: &InstanceSnapshot| {
+            let writer = |InstanceSnapshot { saved, log, pause_end, .. }: &InstanceSnapshot| {
                 let writes = saved.volumes.as_ref() == Some(&set)
                     || (saved.shared_volumes.as_ref() == Some(&set)
                         && saved.spec.shared_volumes.iter().any(|volume| !volume.read_only));
@@ -91,19 +91,23 @@ impl HostView {
                     saved.root_process().filter(|root| writes && is_alive(root.pid, root.start_time))?;
                 Some((
                     ProcessFamily::new(root.pid, INSTANCE_VARIABLE, saved.instance.as_str()),
-                    Arc::clone(log),
+                    (Arc::clone(log), pause_end.clone()),
                 ))
             };
-            let (families, logs): (Vec<_>, Vec<_>) =
+            let (families, instances): (Vec<_>, Vec<_>) =
                 board.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(writer).unzip();
             if families.is_empty() {
                 return Err(io::Error::other("the host sees no process of the service"));
             }
             pauses.inc();
+            instances.iter().for_each(|(_, end)| end.set(std::time::Instant::now() + duration_max));
             let on_end = move |duration: Duration| {
                 let line =
                     format!("atoll: paused for {} ms, for a backup's snapshot\n", duration.as_millis());
-                logs.iter().for_each(|log| drop(log.append(&line)));
+                for (log, end) in instances {
+                    end.set(std::time::Instant::now());
+                    let _disk_is_full = log.append(&line).is_err();
+                }
             };
             match Pause::begin(&families, duration_max, on_end) {
                 Ok(pause) => Ok(Box::new(pause) as _),

@@ -11,7 +11,7 @@ use atoll_model::{CheckKind, ServiceSpec};
 use rustix::process::Signal;
 use std::process::Command;
 use std::sync::PoisonError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// How long the removal of an instance waits until its output is queued for collectors.
@@ -58,6 +58,11 @@ impl Instance {
         else {
             return;
         };
+        let (pause_end, began) = (self.program.pause_end.clone(), Instant::now());
+        let answer = move |outcome: Result<(), CheckError>| match outcome {
+            Err(_) if pause_end.is_after(began) => Event::CheckSkipped { check: index, run },
+            outcome => Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) },
+        };
         if let CheckKind::Exec { run: words } = &check.kind {
             let (command, words) = (self.driver().probe_command(self, words), words.clone());
             self.tasks.spawn(async move {
@@ -68,7 +73,7 @@ impl Instance {
                     }
                     Err(cause) => Err(CheckError::Exec(cause)),
                 };
-                Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) }
+                answer(outcome)
             });
             return;
         }
@@ -80,10 +85,7 @@ impl Instance {
             }
             None => target,
         };
-        self.tasks.spawn(async move {
-            let outcome = target.check(check.kind, check.timeout_ms).await.map_err(failure_of);
-            Event::Checked { check: index, run, outcome }
-        });
+        self.tasks.spawn(async move { answer(target.check(check.kind, check.timeout_ms).await) });
     }
 
     /// A command that runs beside the program, in its folder and with its environment.

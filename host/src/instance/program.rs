@@ -5,6 +5,7 @@ use super::data_watch::FinalSearch;
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report, driver, exit_record};
+use crate::backups::pause::PauseEnd;
 use crate::cgroups::{HOST_OUT_OF_MEMORY, OomCause};
 use crate::check::Target;
 use crate::container::over_memory;
@@ -46,6 +47,7 @@ pub(super) struct ProgramState {
     pub(super) is_killed: bool,
     /// Whether it ended while the machine shut down. That exit was not its own, so it runs again after the boot.
     pub(super) ended_in_shutdown: bool,
+    pub(super) pause_end: PauseEnd,
     pub(super) size_watch: Option<SizeWatch>,
     pub(super) volume_watch: Option<tokio_util::sync::DropGuard>,
 }
@@ -74,6 +76,7 @@ impl ProgramState {
             stop_until: None,
             is_killed: false,
             ended_in_shutdown: false,
+            pause_end: PauseEnd::default(),
             size_watch: None,
             volume_watch: None,
         }

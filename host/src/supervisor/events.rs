@@ -42,6 +42,8 @@ pub(crate) enum Event {
         run: u32,
         outcome: Result<(), CheckFailure>,
     },
+    /// The answer for a check that has failed while a backup had paused the program.
+    CheckSkipped { check: usize, run: u32 },
     /// The sidecar was started: an answer to [`Action::StartSidecar`].
     SidecarStarted { pid: u32 },
     /// The sidecar could not be started: an answer to [`Action::StartSidecar`].
@@ -77,7 +79,7 @@ pub(crate) enum Action {
     StartProgram,
     /// Start the sidecar; answer with `SidecarStarted` or `SidecarStartFailed`.
     StartSidecar,
-    /// Run a check; answer with `Checked`.
+    /// Run a check; answer with `Checked` or `CheckSkipped`.
     Check {
         /// The index in [`Policy::checks`](super::Policy::checks).
         check: usize,

@@ -127,6 +127,13 @@ impl Health {
         }
     }
 
+    /// Schedules a check again whose result does not count.
+    pub(super) fn skipped(&mut self, timings: &[Timing], now: Millis, index: usize) {
+        if let Some((check, timing)) = self.checks.get_mut(index).zip(timings.get(index)) {
+            check.due = Some(now + timing.every_ms);
+        }
+    }
+
     pub(super) fn passes(&self) -> bool {
         self.verdict() == Some(true)
     }

@@ -695,3 +695,14 @@ fn a_program_that_hangs_is_restarted_also_by_the_host_that_adopts_it() {
         assert_eq!(world.core.restart_cause().is_some(), was_healthy);
     }
 }
+
+#[test]
+fn a_check_during_a_pause_does_not_count_and_is_repeated() {
+    let timings = policy().checks;
+    let mut health = Health::new(&timings, 0, true);
+    for now in (20..30).map(|seconds| seconds * 1_000) {
+        assert_eq!(health.due(now), [0]);
+        health.skipped(&timings, now, 0);
+        assert!(health.passes() && health.due(now).is_empty());
+    }
+}
