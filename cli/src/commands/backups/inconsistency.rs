@@ -27,7 +27,7 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
             continue;
         }
         out::note(
-            "  a database needs a longer `backup.max_pause`, or a `backup.before` that writes a dump to $ATOLL_DUMP_DIR; \
+            "  a dump that `backup.before` writes to $ATOLL_DUMP_DIR is consistent; \
              `backup.exclude` leaves out a temporary file, and `backup.schedule` chooses a quiet time",
         );
     }

@@ -148,7 +148,6 @@ impl Repository {
             }
         }
         let pause = selection.pause.filter(|_| inconsistency.is_some());
-        let inconsistency = inconsistency.filter(Inconsistency::is_marked);
         let warning = match pause.map(|pause| BackupSource::snapshot(selection, pause)) {
             Some(Ok(source)) => repeat(Some(source))?.map(|cause| cause.to_string()),
             Some(Err(error)) => inconsistency.map(|cause| format!("{cause}; no snapshot: {error}")),

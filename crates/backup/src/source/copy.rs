@@ -2,14 +2,19 @@
 
 use super::root::Root;
 use crate::disk::spare_bytes;
+use rustix::fs::SeekFrom;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const CHUNK_BYTES: u64 = 256 << 10;
+static ZEROS: [u8; CHUNK_BYTES as usize] = [0; _];
 
 /// One sparse file without a name that holds the chunks of many copies, so that they take one descriptor.
 #[derive(Debug)]
@@ -40,14 +45,14 @@ impl ScratchFile {
 #[derive(Debug, Clone)]
 pub(super) struct FileCopy {
     scratch: Arc<ScratchFile>,
-    /// The offset of each chunk in the scratch file.
-    chunks: Vec<u64>,
+    /// The offset of each chunk in the scratch file, by its number. Those that were always holes have none.
+    chunks: BTreeMap<u64, u64>,
     length: u64,
 }
 
 impl FileCopy {
     pub(super) fn new(scratch: &Arc<ScratchFile>) -> Self {
-        Self { scratch: Arc::clone(scratch), chunks: Vec::new(), length: 0 }
+        Self { scratch: Arc::clone(scratch), chunks: BTreeMap::new(), length: 0 }
     }
 
     pub(super) const fn len(&self) -> u64 {
@@ -62,20 +67,32 @@ impl FileCopy {
         bytes: u64,
         mut inspect: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<bool> {
-        let allocated_bytes = original.metadata()?.blocks().saturating_mul(512);
+        let metadata = original.metadata()?;
+        let allocated_bytes = metadata.blocks().saturating_mul(512);
         self.scratch.check_room(bytes.min(allocated_bytes).saturating_sub(self.length))?;
         let [mut new, mut old] = [(); 2].map(|()| vec![0; bytes.min(CHUNK_BYTES) as usize]);
         let (mut position, mut differs) = (0, false);
-        for index in 0..bytes.div_ceil(CHUNK_BYTES) as usize {
+        for index in 0..bytes.div_ceil(CHUNK_BYTES) {
             let wanted = (bytes - position).min(CHUNK_BYTES) as usize;
+            let end = position + wanted as u64;
+            if allocated_bytes < metadata.len()
+                && end <= metadata.len()
+                && !self.chunks.contains_key(&index)
+                && is_hole(original, position..end)
+            {
+                inspect(&ZEROS[..wanted])?;
+                position = end;
+                continue;
+            }
             let length = read_up_to(original, &mut new[..wanted], position)?;
             inspect(&new[..length])?;
-            if index == self.chunks.len() {
-                self.chunks.push(self.scratch.end.fetch_add(CHUNK_BYTES, Ordering::Relaxed));
-            }
-            self.scratch.read(&mut old[..length], self.chunks[index])?;
+            let offset = *self
+                .chunks
+                .entry(index)
+                .or_insert_with(|| self.scratch.end.fetch_add(CHUNK_BYTES, Ordering::Relaxed));
+            self.scratch.read(&mut old[..length], offset)?;
             if new[..length] != old[..length] {
-                self.scratch.file.write_all_at(&new[..length], self.chunks[index])?;
+                self.scratch.file.write_all_at(&new[..length], offset)?;
                 differs = true;
             }
             position += length as u64;
@@ -100,13 +117,20 @@ impl Read for CopyReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let (index, offset) = (self.position / CHUNK_BYTES, self.position % CHUNK_BYTES);
         let length = (self.copy.length - self.position).min(CHUNK_BYTES - offset).min(into.len() as u64);
-        if length > 0 {
-            self.copy
-                .scratch
-                .read(&mut into[..length as usize], self.copy.chunks[index as usize] + offset)?;
-            self.position += length;
+        let into = &mut into[..length as usize];
+        match self.copy.chunks.get(&index) {
+            Some(start) => self.copy.scratch.read(into, start + offset)?,
+            None => into.fill(0),
         }
+        self.position += length;
         Ok(length as usize)
+    }
+}
+
+fn is_hole(file: &File, range: Range<u64>) -> bool {
+    match rustix::fs::seek(file, SeekFrom::Data(range.start)) {
+        Ok(data) => data >= range.end,
+        Err(error) => error == Errno::NXIO,
     }
 }
 
@@ -127,6 +151,22 @@ fn read_up_to(file: &File, into: &mut [u8], offset: u64) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn holes_are_not_read_and_may_come_and_go() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut copy = FileCopy::new(&ScratchFile::new(&Root::new(folder.path()).unwrap()).unwrap());
+        let (file, length) = (tempfile::tempfile_in(&folder).unwrap(), 64 * CHUNK_BYTES);
+        for position in [CHUNK_BYTES * 9, 5] {
+            file.set_len(0).and_then(|()| file.set_len(length)).unwrap();
+            file.write_all_at(&[1], position).unwrap();
+            assert!(copy.update(&file, length, |_| Ok(())).unwrap());
+            let (mut read, mut expected) = (Vec::new(), vec![0; length as usize]);
+            copy.clone().into_reader().read_to_end(&mut read).unwrap();
+            expected[position as usize] = 1;
+            assert!(read == expected && copy.chunks.len() <= 2);
+        }
+    }
 
     #[test]
     fn copies_in_one_scratch_file_follow_their_originals() {

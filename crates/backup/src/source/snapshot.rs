@@ -168,15 +168,15 @@ fn check_deadline(deadline: Option<Instant>) -> io::Result<()> {
 impl Copier<'_> {
     fn check_size(&self, versions: FileVersions, pause_max: Duration) -> io::Result<()> {
         let entries = self.list(None)?;
-        let in_use = entries.iter().filter(|entry| entry.has_changed_after(versions));
-        if in_use.map(|entry| entry.node.meta.size as f64).sum::<f64>()
-            > BYTES_PER_SECOND_MAX * pause_max.as_secs_f64()
-        {
+        let data_bytes = |since: FileVersions| {
+            let changed = entries.iter().filter(|entry| entry.has_changed_after(since));
+            let blocks = changed.filter_map(|entry| Some(entry.path.symlink_metadata().ok()?.blocks()));
+            blocks.sum::<u64>().saturating_mul(512)
+        };
+        if data_bytes(versions) as f64 > BYTES_PER_SECOND_MAX * pause_max.as_secs_f64() {
             return Err(too_slow(pause_max));
         }
-        let changed = entries.iter().filter(|entry| entry.has_changed_after(self.start));
-        let blocks = changed.filter_map(|entry| Some(entry.path.symlink_metadata().ok()?.blocks()));
-        self.scratch.check_room(blocks.sum::<u64>().saturating_mul(512))
+        self.scratch.check_room(data_bytes(self.start))
     }
 
     fn walk(&self, deadline: Option<Instant>) -> impl Iterator<Item = io::Result<Entry>> {

@@ -206,13 +206,13 @@ fn new_files_do_not_mark_the_backup() {
 
 #[test]
 fn changes_of_several_files_need_a_snapshot() {
-    // The files that are written, or with `-` removed; whether that marks a backup without a snapshot.
+    // The files that are written, or with `-` removed; whether they may belong together.
     for (names, expected) in [
-        (&["db", "db-wal", "db-shm", "logs/app.log", "logs/new.log"][..], None),
-        (&["uploads/new"], None),
-        (&["uploads/new", "uploads/next"], Some(false)),
-        (&["db-wal", "uploads/new"], Some(true)),
-        (&["db", "-uploads/old"], Some(true)),
+        (&["db", "db-wal", "db-shm", "logs/app.log", "logs/new.log"][..], false),
+        (&["uploads/new"], false),
+        (&["uploads/new", "uploads/next"], true),
+        (&["db-wal", "uploads/new"], true),
+        (&["db", "-uploads/old"], true),
     ] {
         let (data, source) = source_of(&["db", "logs/app.log", "uploads/old"].map(|name| (name, "")));
         for name in names {
@@ -221,7 +221,7 @@ fn changes_of_several_files_need_a_snapshot() {
                 .map_or_else(write, |name| fs::remove_file(data.path().join(name)))
                 .unwrap();
         }
-        assert_eq!(source.find_related_changes().map(|cause| cause.is_marked()), expected, "{names:?}");
+        assert_eq!(source.find_related_changes().is_some(), expected, "{names:?}");
     }
 }
 

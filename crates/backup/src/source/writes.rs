@@ -24,10 +24,7 @@ const RELATED_FILES_MAX: usize = 64;
 /// The ways in which a file can spoil a backup. The warning names the last one that has happened.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
-    /// It is one of several new files, of which the pass may have only some. That is normal for uploads, but a Git
-    /// repository may have a reference without its objects.
-    Added,
-    /// It has changed, and so has another file, as when a row of SQLite names an upload.
+    /// It has changed, and so has another file, as when a row of SQLite names an upload, or a reference of Git an object.
     WithOthers,
     /// It was listed, and gone before its turn.
     Removed,
@@ -54,17 +51,11 @@ impl Inconsistency {
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.change, Change::Removed | Change::Moved | Change::Rewritten)
     }
-
-    /// Whether it marks a backup that gets no snapshot.
-    pub(crate) fn is_marked(&self) -> bool {
-        self.change != Change::Added
-    }
 }
 
 impl fmt::Display for Inconsistency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = match self.change {
-            Change::Added => "added",
             Change::WithOthers => "one of several files that changed",
             Change::Removed => "removed or renamed",
             Change::Moved => "moved",
@@ -182,31 +173,20 @@ impl ConcurrentWrites {
     /// Finds changes of several files since the start, which may belong together. Logs don't count, a SQLite database and
     /// its journals are one file, and a folder stands for a file that was removed from it.
     pub(super) fn find_related(&self, listing: impl Iterator<Item = DirEntry>) -> Option<Inconsistency> {
-        let (mut changed, mut existing) = (BTreeSet::<PathBuf>::new(), None);
-        for entry in listing {
-            let Some(metadata) = entry.metadata().ok().filter(|one| change_time(one) > self.start) else {
-                continue;
-            };
+        let mut changed = BTreeSet::<PathBuf>::new();
+        for entry in listing.filter(|entry| entry.metadata().is_ok_and(|one| change_time(&one) > self.start))
+        {
             let path = sqlite::main_file(entry.path());
             if let Some(folder) = path.parent() {
                 changed.remove(folder);
             }
-            if path.extension().is_some_and(|extension| extension == "log") {
-                continue;
-            }
-            let is_new = path == entry.path() && metadata.created().is_ok_and(|time| time > self.start);
-            if metadata.is_file() && !is_new {
-                existing.get_or_insert_with(|| path.clone());
-            }
-            if changed.len() < RELATED_FILES_MAX {
+            if changed.len() < RELATED_FILES_MAX
+                && path.extension().is_none_or(|extension| extension != "log")
+            {
                 changed.insert(path);
             }
         }
-        let first = changed.first().filter(|_| changed.len() > 1)?;
-        self.note(
-            if existing.is_some() { Change::WithOthers } else { Change::Added },
-            existing.as_ref().unwrap_or(first),
-        );
+        self.note(Change::WithOthers, changed.last().filter(|_| changed.len() > 1)?);
         self.observations().worst.clone()
     }
 
