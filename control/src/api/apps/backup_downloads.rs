@@ -28,6 +28,8 @@ use tokio_stream::wrappers::ReceiverStream;
 /// Maximum concurrent downloads. Each takes scrypt's 128 MiB for a moment, and the repository's index.
 const DOWNLOADS_MAX: usize = 4;
 const CHUNK_BYTES: usize = 256 << 10;
+/// How long the status waits for an early failure. A large list of files takes longer to read than a request may.
+const STATUS_DELAY_MAX: Duration = Duration::from_secs(20);
 /// A client that reads nothing for this long loses its turn.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -126,7 +128,7 @@ pub(in crate::api) async fn download(
     });
     let end = async { export.await.unwrap_or_else(|cause| Err(cause.to_string())).map(|()| Bytes::new()) };
     let mut body = ReceiverStream::new(chunks).map(Ok).chain(stream::once(end)).boxed();
-    let first = body.next().await.transpose();
+    let first = tokio::time::timeout(STATUS_DELAY_MAX, body.next()).await.ok().flatten().transpose();
     let first =
         first.map_err(|cause| Problem::conflict("unreadable-backup", "The backup can't be read", cause))?;
     audit_calls::unless_settled(&api, &caller, StatusCode::OK).await;
