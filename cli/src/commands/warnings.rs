@@ -45,6 +45,12 @@ pub(super) async fn note_before_deploy(api: &Api, app: &str, service: Option<&st
     if next.is_empty() || status.instances.iter().any(|instance| instance.state == InstanceState::Unknown) {
         note_warnings(&status.quorum_warnings);
     }
+    // A deploy gets these from control, for the services that it replaces.
+    let restarted = status
+        .restart_warnings
+        .iter()
+        .filter(|(name, _)| next.is_empty() && service.is_none_or(|one| one == *name));
+    note_warnings(&Vec::from_iter(BTreeSet::from_iter(restarted.flat_map(|(_, warnings)| warnings.clone()))));
     let losses = Vec::from_iter(data_losses(&status, service, next));
     note_warnings(&losses);
     !losses.is_empty()

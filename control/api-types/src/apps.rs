@@ -276,6 +276,10 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub quorum_warnings: Vec<String>,
+    /// How a restart could lose writes, by the name of the service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false)]
+    pub restart_warnings: BTreeMap<String, Vec<String>>,
 }
 
 /// Why telemetry has not arrived.

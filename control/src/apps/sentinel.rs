@@ -5,6 +5,7 @@ use crate::state::store::Change;
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, OrgName, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 const SENTINEL_PORT: u16 = 26379;
 /// A former master starts as a master. Sentinel makes it a replica after some 10 s, and its sync begins 5 s later. No check
@@ -47,35 +48,62 @@ pub(crate) fn warnings(
     services: &BTreeMap<ServiceName, ServiceSpec>,
     is_replaced: impl Fn(&ServiceName) -> bool,
 ) -> Vec<String> {
-    let servers = watched_servers(services);
-    let replaced =
-        Vec::from_iter(servers.iter().filter(|name| is_replaced(name)).map(|name| &services[name]));
-    let instances: u64 = replaced.iter().map(|spec| super::quotas::most_instances(spec)).sum();
-    let delay_ms = replaced.iter().filter_map(|spec| spec.min_healthy_ms).min().filter(|_| instances > 1);
-    let delay = delay_ms.map(|ms| {
+    let mut replaced = watched_servers(services);
+    replaced.retain(is_replaced);
+    // Atoll can't tell which one is the master.
+    let stale_master = (!replaced.is_empty()).then(|| {
+        "a Redis master that is replaced returns as a master, and if Sentinel has failed over meanwhile, what it accepts \
+         in the next 10 s is lost: set `min-replicas-to-write 1` on all servers, or replace only replicas with \
+         `--service`, and run `SENTINEL FAILOVER` in between"
+            .to_owned()
+    });
+    let specs = replaced.iter().map(|name| &services[name]);
+    let instances: u64 = specs.clone().map(super::quotas::most_instances).sum();
+    let delay = specs.filter_map(|spec| spec.min_healthy_ms).min().filter(|_| instances > 1).map(|ms| {
         format!(
-            "the Redis servers are replaced {} s apart, and Sentinel loses writes if one has not synced by then: for \
-             large data sets, raise `min_healthy_time`, or deploy one at a time with `--service`",
+            "the Redis servers are replaced {} s apart: raise `min_healthy_time` if one needs longer to load and sync",
             ms / 1_000
         )
     });
-    fixed_role_warning(services).into_iter().chain(delay).collect()
+    [fixed_role_warning(services), stale_master, delay].into_iter().flatten().collect()
 }
 
-/// The warning for a restart of an app that is deployed.
-pub(crate) fn restart_warning(store: &Change<'_>, org: &OrgName, app: &AppName) -> Option<String> {
-    fixed_role_warning(
-        &targets(store, org, app).into_iter().map(|(name, target)| (name, target.spec)).collect(),
-    )
+/// The warnings for a restart of each service of an app that is deployed.
+pub(crate) fn restart_warnings(
+    store: &Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+) -> BTreeMap<String, Vec<String>> {
+    let services = targets(store, org, app).into_iter().map(|(name, target)| (name, target.spec)).collect();
+    let of_server = |server: ServiceName| (server.to_string(), warnings(&services, |name| *name == server));
+    watched_servers(&services).into_iter().map(of_server).collect()
 }
 
-/// Warns of a Redis whose command line makes it a replica, although a Sentinel may have made it the master.
+/// Warns of a Redis that would start in its first role, although a Sentinel may have given it another.
 fn fixed_role_warning(services: &BTreeMap<ServiceName, ServiceSpec>) -> Option<String> {
     services.iter().find(|service| is_sentinel(*service))?;
-    let (replica, _) = services.iter().find(|(_, spec)| mentions(spec, &["--replicaof", "--slaveof"]))?;
+    let on_command_line = services.iter().find(|(_, spec)| mentions(spec, &["--replicaof", "--slaveof"]));
+    let reads_mount = |spec: &ServiceSpec| {
+        let words = Vec::from_iter(command_line(spec).flat_map(|word| word.split_whitespace()));
+        let mut files =
+            words.windows(2).filter(|pair| pair[0].ends_with("-server")).map(|pair| Path::new(pair[1]));
+        // The official images add the server's name to a command that is only a file.
+        let only_file = words.first().filter(|word| word.ends_with(".conf")).map(Path::new);
+        files
+            .next_back()
+            .or(only_file)
+            .is_some_and(|file| spec.container.mounts.iter().any(|mount| file.starts_with(&mount.path)))
+    };
+    let (server, place) = match on_command_line {
+        Some((name, _)) => (name.clone(), "on its command line"),
+        None => (
+            watched_servers(services).into_iter().find(|name| reads_mount(&services[name]))?,
+            "in a read-only file",
+        ),
+    };
     Some(format!(
-        "`{replica}` has its role on its command line, so after a Sentinel's failover, a deploy or a restart loses \
-         writes: fail back first, and then keep the role in a configuration file in its volume, which Sentinel rewrites"
+        "`{server}` has its role {place}, so after a Sentinel's failover, a deploy or a restart loses writes: fail back \
+         first, and then keep the role in a configuration file in its volume, which Sentinel rewrites"
     ))
 }
 
@@ -120,7 +148,30 @@ mod tests {
         let times =
             [&watched, &unwatched].map(|all| Vec::from_iter(all.values().map(|one| one.min_healthy_ms)));
         assert_eq!(times, [[Some(30_000), Some(120_000), None, None], [None, Some(120_000), None, None]]);
-        assert!(warnings(&watched, |_| true)[0].contains("30 s apart"));
-        assert!(warnings(&watched, |name| name.as_str() != "b").is_empty());
+        assert!(warnings(&watched, |_| true)[1].contains("30 s apart"));
+        assert!(
+            matches!(&warnings(&watched, |name| name.as_str() == "a")[..], [one] if one.contains("min-replicas-to-write"))
+        );
+        assert!(warnings(&watched, |name| name.as_str() == "c").is_empty());
+    }
+
+    #[test]
+    fn a_role_in_a_mounted_file_gets_a_warning() {
+        for (command, is_warned) in [
+            ("redis-server /conf/redis.conf", true),
+            ("/conf/redis.conf", true),
+            ("cp -n /conf/redis.conf /data; redis-server /data/redis.conf", false),
+        ] {
+            let mut app = app(
+                "service.r = { image = 'redis', volume = [{ name = 'data' }] }\nservice.sentinel.run = ['a']",
+            );
+            let server = app.services.values_mut().next().unwrap();
+            server.container.args = Some(vec![command.to_owned()]);
+            server
+                .container
+                .mounts
+                .push(atoll_model::container::FileMount { source: "r".to_owned(), path: "/conf".to_owned() });
+            assert_eq!(fixed_role_warning(&app.services).is_some(), is_warned, "{command}");
+        }
     }
 }

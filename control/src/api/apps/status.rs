@@ -84,9 +84,11 @@ pub(in crate::api) async fn app(
     // During a deploy, one member is always being replaced.
     let is_deploying = deploy.as_ref().is_some_and(|deploy| deploy.ended_ms.is_none());
     clusters.retain(|members| members.has_lost_host() || !is_deploying);
-    let fixed_role = api.store.read(|store| crate::apps::sentinel::restart_warning(store, &caller.org, &app));
     Ok(Json(AppStatus {
-        quorum_warnings: clusters.iter().map(ToString::to_string).chain(fixed_role).collect(),
+        quorum_warnings: clusters.iter().map(ToString::to_string).collect(),
+        restart_warnings: api
+            .store
+            .read(|store| crate::apps::sentinel::restart_warnings(store, &caller.org, &app)),
         collector_error: failure.map(|(failed, at_ms)| CollectorFailure {
             endpoint: failed.endpoint,
             error: failed.error,
