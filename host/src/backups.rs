@@ -47,7 +47,7 @@ impl Backups {
         folder: PathBuf,
         question: BackUpVolumes,
         archive: Option<(ArchiveFolder, u64)>,
-        pause: Option<WriterPause>,
+        pause: WriterPause,
         check: impl Future<Output = Result<Annotations, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
@@ -64,7 +64,7 @@ impl Backups {
                 &question.exclude,
                 retention,
                 read_back,
-                pause.as_ref(),
+                Some(&pause),
             )?;
             if let Some(((archive, from_ms), newest)) = archive.as_ref().zip(kept.last()) {
                 repository.link_log(archive, *from_ms, newest)?;

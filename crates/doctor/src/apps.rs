@@ -228,8 +228,12 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
 /// A last backup during which its service has written to its files.
 #[must_use]
 pub fn inconsistent_backup(cluster: &ClusterName, cause: &str) -> Finding {
-    let advice = "have `backup.before` write a dump, leave a temporary file out with \
-                  `backup.exclude`, or choose a quiet time with `backup.schedule`";
+    let advice = if cause.contains("backup.max_pause") {
+        "raise `backup.max_pause`, and choose a quiet time with `backup.schedule`"
+    } else {
+        "have `backup.before` write a dump, leave a temporary file out with \
+                  `backup.exclude`, or choose a quiet time with `backup.schedule`"
+    };
     Check::Backup.warning(
         &cluster.to_string(),
         &format!("the last backup may be inconsistent: {cause}"),

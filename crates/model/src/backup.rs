@@ -30,7 +30,7 @@ pub struct BackupSpec {
     /// A folder, as `VOLUME/PATH`, whose files are moved to the backup storage continuously, such as a database's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<String>,
-    /// How long the service may be paused for a snapshot of its files in use. Default: 2 s; 0: no snapshots.
+    /// How long the service may be paused for a snapshot of its files in use. Default: 2 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pause_ms: Option<u64>,
 }

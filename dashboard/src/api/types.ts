@@ -250,6 +250,8 @@ export type AppStatus = {
   missing_volumes?: string[];
   /** Describes each group of instances with volumes that has a member that is down, and no majority while another one is replaced. */
   quorum_warnings?: string[];
+  /** How a restart could lose writes, by the name of the service. */
+  restart_warnings?: Record<string, string[]>;
   services: ServiceView[];
   /** Whether an operator has suspended its organization. */
   suspended?: boolean;
@@ -362,7 +364,7 @@ export type BackupSpec = {
   exclude?: string[];
   /** How many are kept. Default: 7. */
   keep?: number | null;
-  /** How long the service may be paused for a snapshot of its files in use. Default: 2 s; 0: no snapshots. */
+  /** How long the service may be paused for a snapshot of its files in use. Default: 2 s. */
   max_pause_ms?: number | null;
   /** Whether there are none. */
   off?: boolean;

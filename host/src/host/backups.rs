@@ -68,7 +68,7 @@ impl HostView {
         question.exclude.extend(Some(question.archive.clone()).filter(|path| !path.is_empty()));
         let exclude = question.exclude.clone();
         let pause_ms = question.max_pause_ms.unwrap_or(BackupSpec::MAX_PAUSE_MS_DEFAULT);
-        let pause = (pause_ms > 0).then(|| self.writer_pause(set.clone(), Duration::from_millis(pause_ms)));
+        let pause = self.writer_pause(set.clone(), Duration::from_millis(pause_ms));
         let check = blocking(move || {
             volumes.check_for_backup(&set, has_backups, &exclude).map(|empty_volumes| Annotations {
                 generation: volumes.next_generation(&set, &latest),

@@ -23,6 +23,10 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
                  `backup.before` run `redis-cli save`, or run that with `atoll exec` before a backup",
             );
         }
+        if backup.warning.contains("backup.max_pause") {
+            out::note("  raise `backup.max_pause`, and choose a quiet time with `backup.schedule`");
+            continue;
+        }
         if !backup.warning.contains("during the backup") {
             continue;
         }

@@ -125,6 +125,7 @@ impl Snapshot {
         let mut versions = FileVersions::begin(&context.root.path);
         copier.check_size(versions, pause.duration_max)?;
         let (mut pauses, mut last_round, mut is_too_slow) = (0, Duration::MAX, true);
+        let mut longest_round = Duration::ZERO;
         for round in 0..ROUNDS_MAX {
             let (began, is_paused) =
                 (Instant::now(), round >= ROUNDS_BEFORE_PAUSE && last_round < pause.duration_max);
@@ -133,6 +134,9 @@ impl Snapshot {
                 .transpose()
                 .and_then(|_pause| copier.round(versions, is_paused.then_some(began + pause.duration_max)));
             (pauses, last_round) = (pauses + u32::from(is_paused), began.elapsed());
+            if round > 0 {
+                longest_round = longest_round.max(last_round);
+            }
             match result {
                 Ok(Some(entries)) => return Ok(copier.finish(entries, versions)),
                 Ok(None) => is_too_slow &= !is_paused,
@@ -145,7 +149,11 @@ impl Snapshot {
             versions = FileVersions::begin(&context.root.path);
         }
         Err(match is_too_slow {
-            true => too_slow(pause.duration_max),
+            true => io::Error::other(format!(
+                "{}; its files take {:.1} s to compare",
+                too_slow(pause.duration_max),
+                longest_round.as_secs_f64()
+            )),
             false => io::Error::other("its files changed while the service was paused"),
         })
     }

@@ -463,7 +463,7 @@ pub(crate) const BACKUP: KeyTable = key_table! {
         example: r#"max_pause = "10s""#,
         default: r#"`"2s"`"#,
         text: "How long the service may be paused for a [snapshot](../guides/apps/volumes.md#back-up-a-database) of \
-            its files in use; a minute at most. `\"0s\"` turns snapshots off",
+            its files in use; a minute at most. With `\"0s\"`, a backup is marked instead",
     }
     "archive" {
         example: r#"archive = "data/archive""#,

@@ -130,7 +130,7 @@ fn a_backup_without_a_snapshot_is_marked_and_says_why() {
         (with(Box::new(|| Err(io::Error::other("not permitted")))), "no snapshot: not permitted"),
     ] {
         fixture.back_up_during(commit, &pause, |backup| {
-            backup.warning.contains("was written during the backup") && backup.warning.ends_with(cause)
+            backup.warning.contains("was written during the backup") && backup.warning.contains(cause)
         });
     }
 }
