@@ -45,7 +45,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             let used = api.change(Method::POST, &path, None).await?;
             let volumes: VolumesView = atoll_api_types::decode(&used)?;
             note_switch(&api, &volumes).await;
-            super::warnings::note_quorum(&api, &volumes.app).await;
+            super::warnings::note_quorum(&api, &volumes.app, Some(&volumes.service)).await;
             let is_sibling =
                 |other: &VolumesView| other.app == volumes.app && other.service == volumes.service;
             let result = if !volumes.detail.is_empty() {

@@ -45,21 +45,27 @@ pub(super) async fn note_before_deploy(api: &Api, app: &str, service: Option<&st
     if next.is_empty() || status.instances.iter().any(|instance| instance.state == InstanceState::Unknown) {
         note_warnings(&status.quorum_warnings);
     }
-    // A deploy gets these from control, for the services that it replaces.
-    let restarted = status
-        .restart_warnings
-        .iter()
-        .filter(|(name, _)| next.is_empty() && service.is_none_or(|one| one == *name));
-    note_warnings(&Vec::from_iter(BTreeSet::from_iter(restarted.flat_map(|(_, warnings)| warnings.clone()))));
+    // A deploy gets these from control.
+    if next.is_empty() {
+        note_restart(&status, service);
+    }
     let losses = Vec::from_iter(data_losses(&status, service, next));
     note_warnings(&losses);
     !losses.is_empty()
 }
 
-/// Warns before an instance with volumes is stopped while its cluster lacks a member.
-pub(super) async fn note_quorum(api: &Api, app: &str) {
+fn note_restart(status: &AppStatus, service: Option<&str>) {
+    let restarted = status.restart_warnings.iter().filter(|(name, _)| service.is_none_or(|one| one == *name));
+    note_warnings(&Vec::from_iter(BTreeSet::from_iter(restarted.flat_map(|(_, warnings)| warnings.clone()))));
+}
+
+/// Warns before an instance with volumes is stopped, if its cluster lacks a member or could lose writes. Returns the
+/// app's status.
+pub(super) async fn note_quorum(api: &Api, app: &str, service: Option<&str>) -> AppStatus {
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     note_warnings(&status.quorum_warnings);
+    note_restart(&status, service);
+    status
 }
 
 /// Fails if replacing an app's instances would discard data. `command` is the one that accepts that.

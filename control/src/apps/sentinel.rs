@@ -49,14 +49,14 @@ pub(crate) fn warnings(
     is_replaced: impl Fn(&ServiceName) -> bool,
 ) -> Vec<String> {
     let mut replaced = watched_servers(services);
-    replaced.retain(is_replaced);
-    // Atoll can't tell which one is the master.
+    // Any deploy gets this one: a new value of a secret replaces a server too, and the first is the time to prepare.
     let stale_master = (!replaced.is_empty()).then(|| {
         "a Redis master that is replaced returns as a master, and if Sentinel has failed over meanwhile, what it accepts \
-         in the next 10 s is lost: set `min-replicas-to-write 1` on all servers, or replace only replicas with \
-         `--service`, and run `SENTINEL FAILOVER` in between"
+         in the next 10 s is lost. `min-replicas-to-write 1` narrows that to a moment; to lose nothing, replace only \
+         replicas, and switch with `CLIENT PAUSE 20000 WRITE` on the master and then `SENTINEL FAILOVER`"
             .to_owned()
     });
+    replaced.retain(is_replaced);
     let specs = replaced.iter().map(|name| &services[name]);
     let instances: u64 = specs.clone().map(super::quotas::most_instances).sum();
     let delay = specs.filter_map(|spec| spec.min_healthy_ms).min().filter(|_| instances > 1).map(|ms| {
@@ -152,7 +152,7 @@ mod tests {
         assert!(
             matches!(&warnings(&watched, |name| name.as_str() == "a")[..], [one] if one.contains("min-replicas-to-write"))
         );
-        assert!(warnings(&watched, |name| name.as_str() == "c").is_empty());
+        assert_eq!([&watched, &unwatched].map(|all| warnings(all, |_| false).len()), [1, 0]);
     }
 
     #[test]

@@ -31,7 +31,13 @@ pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, glo
         out::harmless(&set)
     ));
     inconsistency::note_backup(&api, id).await;
-    crate::commands::warnings::note_quorum(&api, &app).await;
+    let status = crate::commands::warnings::note_quorum(&api, &app, Some(&service)).await;
+    if status.restart_warnings.contains_key(&service) {
+        out::note(
+            "warning: its peers may overwrite the restored data. To take the whole cluster back, delete the app, restore \
+             a backup of every member, and deploy",
+        );
+    }
     if to.as_ref().is_some_and(|to| *to != host && *to != region) {
         out::note(&format!(
             "warning: the data goes to {}: a recovery has mapped the region, or an earlier control ignores --to",

@@ -80,6 +80,7 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
     let mut failures = Vec::new();
     for (app, id) in restarts {
         let shown = out::harmless(app);
+        crate::commands::warnings::note_quorum(api, app, None).await;
         if !wait {
             out::note(&format!("{shown} gets new instances; `atoll status {shown}` shows its progress"));
             continue;

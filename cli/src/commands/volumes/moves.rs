@@ -28,7 +28,7 @@ pub(super) async fn run(api: &Api, id: &str, args: &VolumeMoveArgs, global: &Glo
     };
     let app = now.cluster.rsplit('/').nth(1).unwrap_or_default().to_owned();
     if !args.cancel {
-        crate::commands::warnings::note_quorum(api, &app).await;
+        crate::commands::warnings::note_quorum(api, &app, now.cluster.rsplit('/').next()).await;
     }
     if args.cancel {
         out::note(&format!("the move is cancelled; {shown} stays on {}", out::cell(&now.from)));

@@ -191,4 +191,6 @@ fn redis_sentinel() {
         assert_eq!(replicas.contains(&format!("ip={resolved},")), replica == "one", "{resolved}: {replicas}");
     }
     assert!(ask("-p 26379 info sentinel").contains("slaves=1,"));
+    let restart = platform.atoll().run(&["restart", "notes/two", "--no-wait"]).expect_code(0).stderr;
+    assert!(restart.contains("CLIENT PAUSE"), "{restart}");
 }
