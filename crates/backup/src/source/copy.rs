@@ -36,7 +36,7 @@ impl ScratchFile {
         }
     }
 
-    /// What was never written reads as zeros, so holes take no room.
+    /// Reads from the scratch file. Holes, and the range beyond its end, read as zeros.
     fn read(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         read_up_to(&self.file, into, offset).map(|length| into[length..].fill(0))
     }
