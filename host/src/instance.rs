@@ -407,6 +407,7 @@ fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Polic
         stop_grace_ms: config.stop_timeout_ms(&saved.spec),
         sidecar_grace_ms: config.stop_grace_ms,
         checks: checks.iter().map(timing_of).collect(),
+        rejoin_ms: saved.spec.rejoin_ms.unwrap_or(0),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,
         once: saved.is_job,
         restart: saved.spec.restart,

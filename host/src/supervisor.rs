@@ -48,6 +48,8 @@ pub(crate) struct Policy {
     pub sidecar_grace_ms: Millis,
     /// The checks. Without any, the program is healthy while it runs.
     pub checks: Vec<Timing>,
+    /// How long a handover lasts after the checks have passed.
+    pub rejoin_ms: Millis,
     /// Whether the program makes calls: it then starts only after its sidecar listens for them.
     pub calls: bool,
     /// Whether the program is a job, which runs once to its end.
@@ -487,7 +489,7 @@ impl Supervisor {
         if matches!(self.program, Program::Running(_)) {
             self.handover.started(now + self.hold.handover_ms);
         }
-        if self.handover.settle(now, self.is_ready()) {
+        if self.handover.settle(now, self.is_ready(), self.policy.rejoin_ms) {
             actions.push(Action::TellSidecar);
         }
         match self.goal() {

@@ -280,6 +280,10 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
     pub restart_warnings: BTreeMap<String, Vec<String>>,
+    /// The services whose instances may be members of a cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub clustered_services: Vec<String>,
 }
 
 /// Why telemetry has not arrived.

@@ -265,7 +265,7 @@ pub(super) async fn deploy(
     warnings.extend(api.store.read(|store| crate::apps::variables::apply(store, &caller.org, &mut compiled)));
     crate::apps::aliases::apply(&mut compiled)?;
     crate::apps::quorum::assign_peers(&mut compiled);
-    crate::apps::sentinel::delay_turns(&mut compiled);
+    crate::apps::sentinel::apply(&mut compiled);
     if let Some(only) = options.service.as_ref().filter(|_| !options.intermediate) {
         warnings.extend(
             api.store.read(|store| {

@@ -86,6 +86,12 @@ pub(crate) fn has_peers(spec: &ServiceSpec) -> bool {
         && (!spec.cluster_peers.is_empty() || super::quotas::most_instances(spec) > 1)
 }
 
+/// The services of a deployed app that [have peers](has_peers).
+pub(crate) fn clustered_services(store: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<String> {
+    let clustered = targets(store, org, app).into_iter().filter(|(_, target)| has_peers(&target.spec));
+    clustered.map(|(name, _)| name.to_string()).collect()
+}
+
 /// Whether another member of an instance's cluster is stopping or starting, as in a rollback or a move.
 pub(crate) fn has_peer_in_handover(
     store: &Change<'_>,

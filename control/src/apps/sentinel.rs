@@ -3,43 +3,62 @@
 use super::quorum::{ServerKind, command_line, targets};
 use crate::state::store::Change;
 use atoll_model::app::CompiledApp;
-use atoll_model::{AppName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, OrgName, Protocol, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const SENTINEL_PORT: u16 = 26379;
-/// A former master starts as a master. Sentinel makes it a replica after some 10 s, and its sync begins 5 s later. No check
-/// can wait for that: a master without a replica must stay healthy.
-const REJOIN_MS: u64 = 30_000;
+/// A former master starts as a master. Sentinel makes it a replica at its second `INFO`, 10 s after the first or after the
+/// end of a failover. No check can wait for that: a master without a replica must stay healthy.
+const REJOIN_MS: u64 = 20_000;
+/// Redis waits 5 s before it sends its data to a new replica.
+const SYNC_MS: u64 = 15_000;
 
 fn mentions(spec: &ServiceSpec, signs: &[&str]) -> bool {
     command_line(spec).any(|word| signs.iter().any(|sign| word.contains(sign)))
 }
 
+fn has_word(spec: &ServiceSpec, names: &[&str]) -> bool {
+    let mut words = command_line(spec).flat_map(|argument| argument.split_whitespace());
+    words.any(|word| word.rsplit('/').next().is_some_and(|name| names.contains(&name)))
+}
+
+fn runs_redis(spec: &ServiceSpec) -> bool {
+    let image = spec.image.as_ref().map_or("", |image| &image.reference);
+    image.contains("redis") || image.contains("valkey") || mentions(spec, &["redis-server", "valkey-server"])
+}
+
+/// A client must not count, whatever its options or its name: it would reach a server before that has its role.
 fn is_sentinel((name, spec): (&ServiceName, &ServiceSpec)) -> bool {
-    name.as_str().contains("sentinel")
-        || spec.fixed_port() == Some(SENTINEL_PORT)
-        || mentions(spec, &["sentinel"])
+    let stem = name.as_str().trim_end_matches(|last: char| last.is_ascii_digit() || last == '-');
+    spec.fixed_port() == Some(SENTINEL_PORT)
+        || has_word(spec, &["redis-sentinel", "valkey-sentinel"])
+        || (has_word(spec, &["--sentinel"]) && runs_redis(spec))
+        || (stem.ends_with("sentinel") && spec.protocol == Protocol::Tcp)
+}
+
+fn sentinels(services: &BTreeMap<ServiceName, ServiceSpec>) -> impl Iterator<Item = &ServiceName> {
+    services.iter().filter(|service| is_sentinel(*service)).map(|(name, _)| name)
 }
 
 /// The services with the data, if the app has a Sentinel.
 fn watched_servers(services: &BTreeMap<ServiceName, ServiceSpec>) -> Vec<ServiceName> {
-    const SIGNS: [&str; 2] = ["redis", "valkey"];
-    let is_redis = |spec: &ServiceSpec| match ServerKind::of(spec) {
-        Some(ServerKind::Image(image)) if SIGNS.iter().any(|sign| image.contains(sign)) => true,
-        kind => kind.is_some() && mentions(spec, &["redis-server", "valkey-server"]),
-    };
-    let has_sentinel = services.iter().any(is_sentinel);
+    let has_sentinel = sentinels(services).next().is_some();
+    let has_data = |spec: &ServiceSpec| ServerKind::of(spec).is_some() && runs_redis(spec);
     let servers =
-        services.iter().filter(|service| has_sentinel && is_redis(service.1) && !is_sentinel(*service));
+        services.iter().filter(|service| has_sentinel && has_data(service.1) && !is_sentinel(*service));
     servers.map(|(name, _)| name.clone()).collect()
 }
 
-/// Gives each server the time to rejoin before the next one is replaced, unless its manifest sets another.
-pub(crate) fn delay_turns(app: &mut CompiledApp) {
+/// Lets only Sentinels and the other servers reach a replaced server until it has its role, and gives it the time to sync
+/// before the next one is replaced. Times in the manifest take precedence.
+pub(crate) fn apply(app: &mut CompiledApp) {
     let servers = watched_servers(&app.services);
-    for (_, spec) in app.services.iter_mut().filter(|(name, _)| servers.contains(name)) {
-        spec.min_healthy_ms.get_or_insert(REJOIN_MS);
+    let members = Vec::from_iter(sentinels(&app.services).chain(&servers).cloned());
+    for (name, spec) in app.services.iter_mut().filter(|(name, _)| servers.contains(name)) {
+        spec.cluster_peers.extend(members.iter().filter(|member| *member != name).cloned());
+        spec.rejoin_ms.get_or_insert(REJOIN_MS);
+        spec.min_healthy_ms.get_or_insert(SYNC_MS);
     }
 }
 
@@ -48,24 +67,26 @@ pub(crate) fn warnings(
     services: &BTreeMap<ServiceName, ServiceSpec>,
     is_replaced: impl Fn(&ServiceName) -> bool,
 ) -> Vec<String> {
-    let mut replaced = watched_servers(services);
-    // Any deploy gets this one: a new value of a secret replaces a server too, and the first is the time to prepare.
-    let stale_master = (!replaced.is_empty()).then(|| {
-        "a Redis master that is replaced returns as a master, and if Sentinel has failed over meanwhile, what it accepts \
-         in the next 10 s is lost. `min-replicas-to-write 1` narrows that to a moment; to lose nothing, replace only \
-         replicas, and switch with `CLIENT PAUSE 20000 WRITE` on the master and then `SENTINEL FAILOVER`"
-            .to_owned()
-    });
-    replaced.retain(is_replaced);
-    let specs = replaced.iter().map(|name| &services[name]);
-    let instances: u64 = specs.clone().map(super::quotas::most_instances).sum();
-    let delay = specs.filter_map(|spec| spec.min_healthy_ms).min().filter(|_| instances > 1).map(|ms| {
+    let servers = watched_servers(services);
+    let rejoin_ms = |name: &ServiceName| services[name].rejoin_ms.unwrap_or(0);
+    // Any deploy gets this one: a new value of a secret replaces a server too, and so does a drain.
+    let stale_master = servers.iter().find(|name| rejoin_ms(name) < REJOIN_MS).map(|name| {
         format!(
-            "the Redis servers are replaced {} s apart: raise `min_healthy_time` if one needs longer to load and sync",
-            ms / 1_000
+            "`{name}` can return as a master after a failover, and what it accepts until Sentinel demotes it is lost: \
+             deploy it with a `rejoin_time` of at least {} s",
+            REJOIN_MS / 1_000
         )
     });
-    [fixed_role_warning(services), stale_master, delay].into_iter().flatten().collect()
+    let replaced = servers.iter().filter(|name| is_replaced(name));
+    let pause = replaced.map(rejoin_ms).max().filter(|ms| *ms > 0).map(|ms| {
+        format!(
+            "the clients of a Redis server that is replaced wait for {} s more, so that Sentinel can give it its role \
+             (`rejoin_time`). Only the other servers and these Sentinels don't wait: {}",
+            ms / 1_000,
+            Vec::from_iter(sentinels(services).map(ServiceName::as_str)).join(", ")
+        )
+    });
+    [fixed_role_warning(services), stale_master, pause].into_iter().flatten().collect()
 }
 
 /// The warnings for a restart of each service of an app that is deployed.
@@ -81,7 +102,7 @@ pub(crate) fn restart_warnings(
 
 /// Warns of a Redis that would start in its first role, although a Sentinel may have given it another.
 fn fixed_role_warning(services: &BTreeMap<ServiceName, ServiceSpec>) -> Option<String> {
-    services.iter().find(|service| is_sentinel(*service))?;
+    sentinels(services).next()?;
     let on_command_line = services.iter().find(|(_, spec)| mentions(spec, &["--replicaof", "--slaveof"]));
     let reads_mount = |spec: &ServiceSpec| {
         let words = Vec::from_iter(command_line(spec).flat_map(|word| word.split_whitespace()));
@@ -130,28 +151,29 @@ mod tests {
     }
 
     #[test]
-    fn watched_servers_get_the_time_to_rejoin() {
-        let delayed = |last: &str| {
+    fn only_sentinels_and_servers_reach_a_server_that_rejoins() {
+        let with = |sentinel: &str| {
             let services = [
                 ("a", "image = 'redis:7'"),
-                ("b", "run = ['sh', '-c', 'exec valkey-server a.conf'], min_healthy_time = '2m'"),
+                ("b", "run = ['sh', '-c', 'exec valkey-server a.conf'], rejoin_time = '5s'"),
                 ("c", "image = 'postgres:17'"),
-                (last, "image = 'redis:7'"),
+                ("sentinel-client", "run = ['python', 'client.py', '--sentinel', 'watch'], port = false"),
+                ("watch", sentinel),
             ];
             let text =
                 |(name, keys)| format!("service.{name} = {{ {keys}, volume = [{{ name = 'data' }}] }}\n");
             let mut app = app(&services.map(text).concat());
-            delay_turns(&mut app);
+            apply(&mut app);
             app.services
         };
-        let (watched, unwatched) = (delayed("sentinel"), delayed("d"));
+        let (watched, unwatched) = (with("run = ['/usr/bin/redis-sentinel']"), with("run = ['top']"));
         let times =
-            [&watched, &unwatched].map(|all| Vec::from_iter(all.values().map(|one| one.min_healthy_ms)));
-        assert_eq!(times, [[Some(30_000), Some(120_000), None, None], [None, Some(120_000), None, None]]);
-        assert!(warnings(&watched, |_| true)[1].contains("30 s apart"));
-        assert!(
-            matches!(&warnings(&watched, |name| name.as_str() == "a")[..], [one] if one.contains("min-replicas-to-write"))
-        );
+            [&watched, &unwatched].map(|all| Vec::from_iter(all.values().take(3).map(|one| one.rejoin_ms)));
+        assert_eq!(times, [[Some(20_000), Some(5_000), None], [None, Some(5_000), None]]);
+        let peers = &watched.values().next().unwrap().cluster_peers;
+        assert_eq!(Vec::from_iter(peers.iter().map(ServiceName::as_str)), ["b", "watch"]);
+        let all = warnings(&watched, |_| true);
+        assert!(all[0].starts_with("`b` can return as a master") && all[1].contains("20 s more"), "{all:?}");
         assert_eq!([&watched, &unwatched].map(|all| warnings(all, |_| false).len()), [1, 0]);
     }
 
@@ -163,7 +185,7 @@ mod tests {
             ("cp -n /conf/redis.conf /data; redis-server /data/redis.conf", false),
         ] {
             let mut app = app(
-                "service.r = { image = 'redis', volume = [{ name = 'data' }] }\nservice.sentinel.run = ['a']",
+                "service.r = { image = 'redis', volume = [{ name = 'data' }] }\nservice.sentinel = { run = ['a'], protocol = 'tcp' }",
             );
             let server = app.services.values_mut().next().unwrap();
             server.container.args = Some(vec![command.to_owned()]);

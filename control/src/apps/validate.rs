@@ -155,6 +155,9 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     if spec.min_healthy_ms.is_some_and(|ms| ms > ServiceSpec::MIN_HEALTHY_MS_MAX) {
         faults.add(at("min_healthy_ms"), "a deploy may wait for ten minutes at most");
     }
+    if spec.rejoin_ms.is_some_and(|ms| ms > ServiceSpec::REJOIN_MS_MAX) {
+        faults.add(at("rejoin_ms"), "an instance may take two minutes at most to rejoin its cluster");
+    }
     for (field, fault) in spec.release.faults() {
         faults.add(at(&format!("release.{field}")), fault);
     }

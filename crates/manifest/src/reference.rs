@@ -146,7 +146,7 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "open" => place.replace("client_cert = true\n", ""),
                 "fixed" => place.replace('@', "@\npolicy = \"fixed\""),
                 "keep" => place.replace("canary", "bluegreen"),
-                "backup" => format!("{place}[[service.web.volume]]\nname = \"data\"\n"),
+                "backup" | "rejoin_time" => format!("{place}[[service.web.volume]]\nname = \"data\"\n"),
                 "where" | "tls" => place.replace("run = [\"./web\"]", "endpoints = [\"a:1\"]"),
                 "other_names" => place.replace('@', "@\nsni = [\"a.example.com\"]"),
                 "egress_via" => place.replace('@', "@\negress = [\"a:1\"]"),

@@ -150,6 +150,9 @@ pub(super) fn read(
     let min_healthy_ms = table
         .get("min_healthy_time")
         .and_then(|_| table.duration_ms("min_healthy_time", 0, 0, ServiceSpec::MIN_HEALTHY_MS_MAX, problems));
+    let rejoin_ms = table
+        .get("rejoin_time")
+        .and_then(|_| table.duration_ms("rejoin_time", 0, 0, ServiceSpec::REJOIN_MS_MAX, problems));
     let app_protocol =
         table.get("protocol").and_then(|name| AppProtocol::from_name(name.get_ref().as_str()?));
     let protocol =
@@ -208,6 +211,7 @@ pub(super) fn read(
         built: None,
         program: None,
         min_healthy_ms,
+        rejoin_ms,
         limits,
         release,
         schedule,

@@ -285,6 +285,9 @@ pub struct ServiceSpec {
     /// the platform's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_healthy_ms: Option<u64>,
+    /// How long an instance that has taken over volumes gets calls only from its cluster's members, ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin_ms: Option<u64>,
     /// Limits for the requests to it. A change replaces no instance.
     #[serde(default, skip_serializing_if = "RequestLimits::is_default")]
     pub limits: RequestLimits,
@@ -388,6 +391,8 @@ impl ServiceSpec {
     ];
     /// The maximum of [`Self::min_healthy_ms`].
     pub const MIN_HEALTHY_MS_MAX: u64 = 600_000;
+    /// The maximum of [`Self::rejoin_ms`].
+    pub const REJOIN_MS_MAX: u64 = 120_000;
     /// The maximum of [`Self::stop_timeout_ms`].
     pub const STOP_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
@@ -598,6 +603,11 @@ impl ServiceSpec {
                 "a service that listens is always restarted: set `port = false`",
             ),
             ("min_healthy_time", is_job && self.min_healthy_ms.is_some(), job),
+            (
+                "rejoin_time",
+                self.rejoin_ms.is_some() && (self.volumes.is_empty() || !self.network_identity),
+                "it needs a volume, and `network_identity`, which `manifest = 2` turns on",
+            ),
             ("scale", is_job && !self.scaling.is_default(), job),
             (
                 "release",

@@ -235,6 +235,8 @@ export type AppSpec = {
 /** The current state of an app. */
 export type AppStatus = {
   app: string;
+  /** The services whose instances may be members of a cluster. */
+  clustered_services?: string[];
   /** The latest failure of the app's own collector, for a minute and a half. */
   collector_error?: CollectorFailure | null;
   created_ms: number;
@@ -3024,6 +3026,8 @@ export type ServiceSpec = {
   public: boolean;
   /** The regions where it runs, with their instance counts. */
   regions: Record<string, Scale>;
+  /** How long an instance that has taken over volumes gets calls only from its cluster's members, ms. */
+  rejoin_ms?: number | null;
   /** How a new revision takes over. */
   release?: ReleaseSpec;
   /** The services of the app that a deploy updates before it runs this one's release command. */

@@ -17,6 +17,9 @@ pub(super) enum Handover {
     Waiting,
     /// The program has been started. Requests are held also if it exits: a rollback's instance may still serve them.
     Starting { until: Millis },
+    /// The program passes its checks, and only its cluster's members reach it. They must first tell it what it has missed,
+    /// such as a failover. If it stops passing, the deadline of the start applies again.
+    Rejoining { until: Millis, start_deadline: Millis },
 }
 
 impl Handover {
@@ -33,9 +36,19 @@ impl Handover {
         }
     }
 
-    /// Ends the handover if the program serves or its time is over. Returns whether it did.
-    pub(super) fn settle(&mut self, now: Millis, serves: bool) -> bool {
-        let ends = self.timeout().is_some_and(|until| serves || until <= now);
+    /// Ends the handover once the program has served its cluster for `rejoin_ms`, or its time is over. Returns whether it
+    /// did.
+    pub(super) fn settle(&mut self, now: Millis, serves: bool, rejoin_ms: Millis) -> bool {
+        match *self {
+            Self::Starting { until } if serves => {
+                *self = Self::Rejoining { until: now + rejoin_ms, start_deadline: until };
+            }
+            Self::Rejoining { start_deadline, .. } if !serves => {
+                *self = Self::Starting { until: start_deadline }
+            }
+            _ => {}
+        }
+        let ends = self.timeout().is_some_and(|until| until <= now);
         if ends {
             *self = Self::Over;
         }
@@ -44,13 +57,13 @@ impl Handover {
 
     pub(super) fn timeout(self) -> Option<Millis> {
         match self {
-            Self::Starting { until } => Some(until),
+            Self::Starting { until } | Self::Rejoining { until, .. } => Some(until),
             Self::Over | Self::Preparing | Self::Waiting => None,
         }
     }
 
     /// Whether gateways may send requests, to be held.
     pub(super) fn takes_requests(self) -> bool {
-        matches!(self, Self::Waiting | Self::Starting { .. })
+        matches!(self, Self::Waiting | Self::Starting { .. } | Self::Rejoining { .. })
     }
 }

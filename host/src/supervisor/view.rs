@@ -1,6 +1,6 @@
 //! Derives the published state of an instance from that of its two processes.
 
-use super::{DesiredState, Exit, Program, Supervisor};
+use super::{DesiredState, Exit, Handover, Program, Supervisor};
 use serde::{Deserialize, Serialize};
 
 /// The published state of an instance.
@@ -126,6 +126,10 @@ impl Supervisor {
             }
         };
         match running.health.verdict() {
+            Some(true) if matches!(self.handover, Handover::Rejoining { .. }) => {
+                let seconds = self.policy.rejoin_ms.div_ceil(1_000);
+                (State::Starting, format!("it rejoins its cluster, and other callers wait for {seconds} s"))
+            }
             Some(true) if self.sidecar.is_listening() || self.policy.once => (State::Healthy, String::new()),
             Some(true) if self.sidecar.has_failed() => (State::Unhealthy, self.sidecar.detail()),
             Some(true) => (State::Starting, self.sidecar.detail()),

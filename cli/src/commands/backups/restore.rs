@@ -32,10 +32,10 @@ pub(super) async fn run(id: &str, until_ms: Option<u64>, to: Option<String>, glo
     ));
     inconsistency::note_backup(&api, id).await;
     let status = crate::commands::warnings::note_quorum(&api, &app, Some(&service)).await;
-    if status.restart_warnings.contains_key(&service) {
+    if status.clustered_services.contains(&service) {
         out::note(
-            "warning: its peers may overwrite the restored data. To take the whole cluster back, delete the app, restore \
-             a backup of every member, and deploy",
+            "warning: if it is a member of a cluster, it may get its peers' newer data back, or replace theirs with \
+             the backup's. To take the whole cluster back, delete the app, restore a backup of every member, and deploy",
         );
     }
     if to.as_ref().is_some_and(|to| *to != host && *to != region) {

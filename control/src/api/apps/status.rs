@@ -86,6 +86,9 @@ pub(in crate::api) async fn app(
     clusters.retain(|members| members.has_lost_host() || !is_deploying);
     Ok(Json(AppStatus {
         quorum_warnings: clusters.iter().map(ToString::to_string).collect(),
+        clustered_services: api
+            .store
+            .read(|store| crate::apps::quorum::clustered_services(store, &caller.org, &app)),
         restart_warnings: api
             .store
             .read(|store| crate::apps::sentinel::restart_warnings(store, &caller.org, &app)),

@@ -264,6 +264,19 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             done; at most ten minutes",
         adjusts: fields!(min_healthy_ms),
     }
+    "rejoin_time" {
+        example: r#"rejoin_time = "30s""#,
+        default: "none; 20 s for Redis beside a Sentinel",
+        text: "How long an instance that has taken over volumes gets calls only from the members of its \
+            [cluster](../guides/apps/volumes.md#clusters), once its checks pass. Other callers wait. At most two minutes",
+        adjusts: fields!(rejoin_ms),
+        needs: &[Requirement {
+            feature: Feature("rejoin-time"),
+            scope: Scope::OwnHosts,
+            field: "rejoin_ms",
+            is_used: |spec| spec.rejoin_ms.is_some(),
+        }],
+    }
     "env" {
         example: r#"env = { LOG = "debug", DB_URL = { secret = "db-url" } }"#,
         default: "none",

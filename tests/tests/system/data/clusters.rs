@@ -152,27 +152,39 @@ fn etcd() {
     ETCD.check();
 }
 
+/// A Redis that keeps its configuration in its volume, and takes as long to start again as the file `delay` there says.
+fn redis(name: &str, port: u16, settings: &str, options: &str) -> String {
+    let script = format!(
+        "cd $VOLUME_DATA; [ -f redis.conf ] || printf 'protected-mode no\\n{settings}' >redis.conf; \
+         [ ! -f delay ] || sleep `cat delay`; exec redis-server redis.conf {options}"
+    );
+    format!(
+        "[service.{name}]\nrun = ['sh', '-c', {script:?}]\nfiles = []\nprotocol = 'tcp'\nport = {port}\n\
+         volume = [{{ name = 'data' }}]\nmin_healthy_time = '1s'\n"
+    )
+}
+
+fn redis_pair() -> String {
+    let servers = redis("one", 6379, "", "") + &redis("two", 6379, "replicaof one 6379", "");
+    format!("manifest = 2\napp = 'notes'\nregions.cdg.min = 1\n{servers}")
+}
+
+fn sentinel(down_after_ms: u32) -> String {
+    let settings = format!(
+        "sentinel resolve-hostnames yes\\nsentinel monitor notes one 6379 1\\n\
+         sentinel failover-timeout notes 5000\\nsentinel down-after-milliseconds notes {down_after_ms}"
+    );
+    redis("sentinel", 26379, &settings, "--sentinel")
+}
+
 /// Sentinel knows the first master by its name, and later by the address from which it calls its successor.
 #[test]
 fn redis_sentinel() {
     require!("basics", "root", "namespaces", "redis");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    let service = |name: &str, port: u16, settings: &str, options: &str| {
-        let script = format!(
-            "cd $VOLUME_DATA; printf 'protected-mode no\\n{settings}' >redis.conf; exec redis-server redis.conf {options}"
-        );
-        format!(
-            "[service.{name}]\nrun = ['sh', '-c', {script:?}]\nfiles = []\nprotocol = 'tcp'\nport = {port}\n\
-             volume = [{{ name = 'data' }}]\n"
-        )
-    };
-    let servers = service("one", 6379, "", "") + &service("two", 6379, "replicaof one 6379", "");
-    let manifest = format!("manifest = 2\napp = 'notes'\nregions.cdg.min = 1\n{servers}");
+    let manifest = redis_pair();
     platform.deploy(&platform.manifest("notes", &manifest));
-    let settings = "sentinel resolve-hostnames yes\\nsentinel monitor notes one 6379 1\\n\
-                    sentinel failover-timeout notes 5000";
-    let sentinel = service("sentinel", 26379, settings, "--sentinel");
-    platform.deploy(&platform.manifest("notes", &(manifest + &sentinel)));
+    platform.deploy(&platform.manifest("notes", &(manifest + &sentinel(30_000))));
 
     let ask = |command: &str| {
         let script = format!("redis-cli {command}");
@@ -191,6 +203,48 @@ fn redis_sentinel() {
         assert_eq!(replicas.contains(&format!("ip={resolved},")), replica == "one", "{resolved}: {replicas}");
     }
     assert!(ask("-p 26379 info sentinel").contains("slaves=1,"));
-    let restart = platform.atoll().run(&["restart", "notes/two", "--no-wait"]).expect_code(0).stderr;
-    assert!(restart.contains("CLIENT PAUSE"), "{restart}");
+}
+
+/// Writes through a pool without timeouts, and prints each number that was acknowledged.
+const SENTINEL_CLIENT: &str = r#"import redis.sentinel, time
+master = redis.sentinel.Sentinel([("sentinel", 26379)]).master_for("notes")
+for number in range(9000):
+    try:
+        master.rpush("numbers", number)
+        print(number, file=open("acknowledged", "a"))
+    except redis.RedisError: pass
+    time.sleep(0.05)"#;
+
+/// The client's next connection waits for the replaced master, which returns as a master after the failover.
+#[test]
+fn a_redis_master_that_is_replaced_loses_no_write() {
+    require!("basics", "root", "namespaces", "redis", "redis-py");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&platform.manifest("notes", &redis_pair()));
+    let client = format!(
+        "[service.client]\nrun = ['/usr/bin/python3', '-c', {SENTINEL_CLIENT:?}]\nfiles = []\nport = false\n"
+    );
+    platform.deploy(&platform.manifest("notes", &(redis_pair() + &sentinel(2_000) + &client)));
+    let inside = |service: &str, script: &str| {
+        platform.atoll().run(&["exec", &format!("notes/{service}"), "--", "sh", "-c", script]).stdout
+    };
+    let patience = Duration::from_secs(120);
+    wait_until("Sentinel knows a replica that is in sync", patience, || {
+        inside("client", "redis-cli -h sentinel -p 26379 sentinel replicas notes").contains("link-status\nok")
+    });
+    inside("one", "echo 8 >$VOLUME_DATA/delay");
+
+    let restart = platform.atoll().run(&["restart", "notes/one"]).expect_code(0).stderr;
+    assert!(restart.contains("wait for 20 s more"), "{restart}");
+    wait_until("it is a replica", patience, || {
+        inside("client", "redis-cli -h one role").starts_with("slave")
+    });
+    let before = inside("client", "cat acknowledged");
+    let acknowledged = wait_for("writes go on", patience, || {
+        Some(inside("client", "cat acknowledged")).filter(|now| now.len() > before.len())
+    });
+    let stored = inside("client", "redis-cli -h two lrange numbers 0 -1");
+    let lost =
+        Vec::from_iter(acknowledged.lines().filter(|number| !stored.lines().any(|one| one == *number)));
+    assert!(lost.is_empty(), "{lost:?}");
 }
