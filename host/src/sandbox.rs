@@ -16,7 +16,7 @@ pub(crate) use ownership::{give, give_all, is_shared};
 use crate::cgroups::{Cgroups, Hierarchy};
 use crate::config::{Config, SandboxMode, VmConfig};
 use crate::runtime_class::RuntimeClass;
-use atoll_model::{ClusterName, InstanceId, Resources, ServiceSpec};
+use atoll_model::{ClusterName, InstanceId, Resources, ServiceSpec, Volume};
 use atoll_process::files::{private_dir, write_atomic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,6 +60,9 @@ pub(crate) struct Sandbox {
     /// Volumes among those, each with the folder of the app on which it is mounted too.
     #[serde(default)]
     mounts: Vec<VolumeMount>,
+    /// Volumes among those, each with a further path in [`Self::hidden`].
+    #[serde(default)]
+    aliases: Vec<(PathBuf, PathBuf)>,
     /// Folders and files below [`PRIVATE`] that the deploy names. It sees them if its user gets there on the host.
     named: Vec<PathBuf>,
     /// Its `/tmp`.
@@ -99,6 +102,8 @@ pub(crate) struct SandboxSpec {
     pub program: Option<PathBuf>,
     pub volumes: Vec<PathBuf>,
     pub mounts: Vec<VolumeMount>,
+    /// Volumes, each with its [stable path](Sandboxes::stable_volume_path).
+    pub aliases: Vec<(PathBuf, PathBuf)>,
     /// A program of the platform that it runs, wherever that is installed.
     pub tool: Option<PathBuf>,
     pub resources: Resources,
@@ -292,6 +297,13 @@ impl Sandboxes {
         RuntimeClass::of(spec, self.default_class())
     }
 
+    /// The path at which a program sees a volume whichever set it is in, since servers store absolute paths. `None` if it has
+    /// only the host's path, which changes in a restore.
+    pub(crate) fn stable_volume_path(&self, spec: &ServiceSpec, volume: &Volume) -> Option<PathBuf> {
+        (self.is_on && spec.network_identity && spec.image.is_none())
+            .then(|| self.data_dir.join("mounts").join(volume.name.as_str()))
+    }
+
     /// Makes the sandbox of an instance, whose folders are there. `None` if the host separates nothing. Blocks. The
     /// error is for the app's developer.
     pub(crate) fn prepare(&self, occupant: &SandboxSpec) -> Result<Option<Launcher>, String> {
@@ -357,6 +369,7 @@ impl Sandboxes {
             hidden: self.data_dir.clone(),
             seen,
             mounts: occupant.mounts.clone(),
+            aliases: occupant.aliases.clone(),
             named: occupant.named(),
             temporary,
             names,
@@ -397,6 +410,7 @@ impl Sandboxes {
             hidden: self.data_dir.clone(),
             seen: Self::seen(occupant),
             mounts: occupant.mounts.clone(),
+            aliases: occupant.aliases.clone(),
             named: occupant.named(),
             temporary: occupant.temporary.clone(),
             names,
@@ -470,7 +484,12 @@ fn machine(vm: &VmConfig, occupant: &SandboxSpec, agent_program: PathBuf) -> Mac
         is_udp: occupant.is_udp,
         address: occupant.address,
         stop_signal: occupant.stop_signal,
-        volumes: occupant.volumes.clone(),
+        volumes: occupant
+            .volumes
+            .iter()
+            .chain(occupant.aliases.iter().map(|(_, alias)| alias))
+            .cloned()
+            .collect(),
         image: occupant.image.clone(),
         agent_program,
     }
@@ -489,6 +508,7 @@ fn try_one(data_dir: &Path, launcher: &Path) -> Result<(), String> {
         hidden: data_dir.to_owned(),
         seen: Vec::new(),
         mounts: Vec::new(),
+        aliases: Vec::new(),
         named: Vec::new(),
         temporary: temporary.clone(),
         names: Vec::new(),
@@ -562,6 +582,7 @@ mod tests {
                 program: Some(program.into()),
                 volumes: Vec::new(),
                 mounts: Vec::new(),
+                aliases: Vec::new(),
                 tool: None,
                 resources: Resources::default(),
                 port: 0,

@@ -11,6 +11,7 @@ mod identity;
 pub(crate) mod images;
 pub(crate) mod sharing;
 pub(crate) mod size;
+pub(crate) mod stale_paths;
 
 pub(crate) use identity::Identity;
 

@@ -227,7 +227,12 @@ impl Instance {
                 Some(prepared) => Some(prepared.adopt_volumes(&say, mounting.as_ref()).await?),
                 None => None,
             };
-            let disk_warning = mount_points.prepare().await?.or(disk_warning);
+            let disk_warning = mount_points.prepare().await?.or(disk_warning).or_else(|| {
+                let set = record.volumes.as_ref().filter(|_| record.spec.image.is_none())?;
+                atoll_process::files::blocking(|| {
+                    folders.iter().find_map(|folder| volumes::stale_paths::warning(folder, set))
+                })
+            });
             let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);
             Ok(Some(Preparation { lock, container, volume_warning, disk_warning }))
         };
@@ -297,9 +302,17 @@ impl Instance {
     pub(super) fn volume_variables(&self) -> Vec<(String, String)> {
         let path = |volume: &Volume| match self.has_image() {
             true => volume.path_in_container(),
-            false => self.volume_folder(volume).display().to_string(),
+            false => self
+                .stable_volume_path(volume)
+                .unwrap_or_else(|| self.volume_folder(volume))
+                .display()
+                .to_string(),
         };
         self.saved.spec.mounted_volumes().map(|volume| (volume.variable(), path(&volume))).collect()
+    }
+
+    pub(super) fn stable_volume_path(&self, volume: &Volume) -> Option<PathBuf> {
+        self.context.runtime.sandboxes.stable_volume_path(&self.saved.spec, volume)
     }
 
     /// The host's folder of a volume. A job runs anywhere, so that it has volumes of its own, which are gone with it.

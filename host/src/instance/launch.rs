@@ -139,6 +139,11 @@ impl Instance {
                 .chain(cache)
                 .collect(),
             mounts: self.volume_mounts(),
+            aliases: saved
+                .spec
+                .mounted_volumes()
+                .filter_map(|volume| Some((self.volume_folder(&volume), self.stable_volume_path(&volume)?)))
+                .collect(),
             tool: saved.build.as_ref().map(|_| self.context.runtime.launcher.clone()),
             resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },

@@ -98,7 +98,9 @@ fn see_few_files(sandbox: &Sandbox) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)?;
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     // They are mounted where they were, once what is above them is hidden.
-    let seen: Vec<(OwnedFd, PathBuf)> = sandbox.seen.iter().map(held).collect::<Result<_, _>>()?;
+    let aliases = sandbox.aliases.iter().map(|(volume, alias)| Ok((held(volume)?.0, alias.clone())));
+    let seen: Vec<(OwnedFd, PathBuf)> =
+        sandbox.seen.iter().map(held).chain(aliases).collect::<Result<_, _>>()?;
     let names: Vec<(OwnedFd, PathBuf)> = sandbox
         .names
         .iter()

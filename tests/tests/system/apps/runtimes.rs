@@ -158,11 +158,18 @@ const CASES: [Case; 21] = [
     }),
     ("signals", |runtime| assert_eq!(runtime.sh("web", "busybox cat $VOLUME_DATA/stopped"), "signal")),
     ("backups", |runtime| {
+        runtime.sh("web", "cd $VOLUME_DATA; echo dir $(busybox pwd -P) >server.conf");
         let _done = runtime.atoll(&["backups", "create", "probe/web"]).expect_code(0);
         runtime.sh("web", "echo second >$VOLUME_DATA/row");
         let backups = runtime.platform.api("/v1/backups?app=probe");
-        let _done = runtime.atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
+        let restore =
+            runtime.atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]).expect_code(0);
         assert_eq!(runtime.sh("web", "cd $VOLUME_DATA; busybox cat row dump"), "first\n127.0.0.1");
+        // A stored path leads to the restored data, or else the restore says that it doesn't.
+        let at_stored_path =
+            runtime.sh("web", "read key path <$VOLUME_DATA/server.conf; busybox cat $path/row");
+        let is_warned = restore.stderr.contains("`data/server.conf` has the path of other volumes");
+        assert_eq!(at_stored_path, if is_warned { "second" } else { "first" }, "{restore:?}");
     }),
     ("retained data", |runtime| {
         runtime.sh("client", "busybox mkdir uploads; echo a-picture >uploads/one; echo a-post >posts.json");
