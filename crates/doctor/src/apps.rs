@@ -228,17 +228,22 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
 /// A last backup during which its service has written to its files.
 #[must_use]
 pub fn inconsistent_backup(cluster: &ClusterName, cause: &str) -> Finding {
-    let advice = if cause.contains("backup.max_pause") {
-        "raise `backup.max_pause`, and choose a quiet time with `backup.schedule`"
-    } else {
-        "have `backup.before` write a dump, leave a temporary file out with \
-                  `backup.exclude`, or choose a quiet time with `backup.schedule`"
-    };
     Check::Backup.warning(
         &cluster.to_string(),
         &format!("the last backup may be inconsistent: {cause}"),
-        advice,
+        inconsistency_advice(cause),
     )
+}
+
+/// How to get a consistent backup after one that was marked with this cause.
+#[must_use]
+pub fn inconsistency_advice(cause: &str) -> &'static str {
+    if cause.contains("backup.max_pause") {
+        "raise `backup.max_pause`, and choose a quiet time with `backup.schedule`"
+    } else {
+        "have `backup.before` write a dump to $ATOLL_DUMP_DIR, leave a temporary file out with `backup.exclude`, or \
+         choose a quiet time with `backup.schedule`"
+    }
 }
 
 /// A service's last backup, which lacks its dump or the data of a volume.

@@ -8,8 +8,8 @@ use crate::failure::Outcome;
 use crate::out;
 use std::path::PathBuf;
 
-const ADVICE: &str = "run this command again; `atoll backups verify APP/SERVICE` says whether the backup is damaged, and \
-                      --salvage then gets the rest";
+const ADVICE: &str = "run this command again, with a reader that does not stall for a minute; `atoll backups verify \
+                      APP/SERVICE` says whether the backup is damaged, and --salvage then gets the rest";
 
 pub(super) async fn run(id: &str, file: Option<PathBuf>, salvage: bool, global: &Global) -> Outcome {
     let api = super::api(global)?;

@@ -23,17 +23,9 @@ pub(super) async fn note_newest(api: &Api, app: &str, sets: &[String]) {
                  `backup.before` run `redis-cli save`, or run that with `atoll exec` before a backup",
             );
         }
-        if backup.warning.contains("backup.max_pause") {
-            out::note("  raise `backup.max_pause`, and choose a quiet time with `backup.schedule`");
-            continue;
+        if backup.warning.contains("during the backup") {
+            out::note(&format!("  {}", atoll_doctor::apps::inconsistency_advice(&backup.warning)));
         }
-        if !backup.warning.contains("during the backup") {
-            continue;
-        }
-        out::note(
-            "  a dump that `backup.before` writes to $ATOLL_DUMP_DIR is consistent; \
-             `backup.exclude` leaves out a temporary file, and `backup.schedule` chooses a quiet time",
-        );
     }
 }
 
