@@ -27,6 +27,7 @@ mod pull;
 mod seed;
 mod session;
 mod spec;
+mod unpacking;
 pub(crate) mod user_ranges;
 mod version;
 
@@ -72,6 +73,7 @@ const FIRST_WAIT: Duration = Duration::from_secs(90);
 /// The host's containers.
 pub(crate) struct Containers {
     config: Config,
+    data_dir: PathBuf,
     kept: ImageUsage,
     pulls: FairSemaphore,
     /// Notified when a start has failed in a way that may be the engine's fault.
@@ -139,6 +141,7 @@ impl Containers {
     pub(crate) fn new(config: &Config, data_dir: &Path) -> Self {
         Self {
             config: config.clone(),
+            data_dir: data_dir.to_owned(),
             kept: ImageUsage::new(data_dir),
             pulls: FairSemaphore::new("image-pulls", PULLS_MAX),
             suspicion: tokio::sync::Notify::new(),
@@ -179,7 +182,7 @@ impl Containers {
         };
         let is_new = if image.reference.is_empty() {
             let _place = place().await?;
-            let loaded = layout::load(&engine, layout);
+            let loaded = layout::load(&engine, layout, &self.data_dir);
             image.reference = ImageTimeouts::IMAGE.wait(say, "the engine takes its image", loaded).await??;
             true
         } else if pull::has(&engine, &image.reference).await? {
@@ -187,7 +190,8 @@ impl Containers {
         } else {
             let password = password.await.map_err(ContainerError::Password)?;
             let _place = place().await?;
-            let pulled = pull::pull(&engine, &image, &password, say).await;
+            let pulled =
+                unpacking::within_disk(&self.data_dir, pull::pull(&engine, &image, &password, say)).await;
             pulled.map_err(|cause| ContainerError::Pull { reference: image.reference.clone(), cause })?;
             true
         };

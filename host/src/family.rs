@@ -103,7 +103,7 @@ fn has_mark(pid: u32, mark: &str) -> bool {
     environment.split(|byte| *byte == 0).any(|entry| entry == mark.as_bytes())
 }
 
-fn send(pid: u32, signal: Signal) {
+pub(crate) fn send(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         // The process may have ended since.
         let _gone = kill_process(pid, signal);

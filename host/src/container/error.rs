@@ -81,6 +81,10 @@ pub(crate) enum TransferError {
     /// The engine has reported this failure.
     #[error("{0}")]
     Reported(String),
+    #[error(
+        "the host's disk has no room for it: use a smaller image, or ask the operator, whose `atoll doctor` says what takes the space"
+    )]
+    DiskFull,
     #[error("the engine has stopped to report about it")]
     Stalled,
     #[error("the engine's report is not understood")]

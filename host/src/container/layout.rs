@@ -4,6 +4,7 @@ use super::engine::{Engine, request, stream_error, whole};
 use super::error::{ContainerError, TransferError};
 use super::oci_index;
 use super::pull::has;
+use super::unpacking::within_disk;
 use atoll_bundle::Hasher;
 use atoll_http_client::Body;
 use bytes::Bytes;
@@ -41,7 +42,7 @@ struct Layout {
 }
 
 /// Loads the image in `folder`, unless the engine has it. Returns the engine's name for it.
-pub(super) async fn load(engine: &Engine, folder: &Path) -> Result<String, ContainerError> {
+pub(super) async fn load(engine: &Engine, folder: &Path, data_dir: &Path) -> Result<String, ContainerError> {
     let folder = folder.to_owned();
     let layout = tokio::task::spawn_blocking(move || read(folder)).await;
     let layout =
@@ -49,7 +50,7 @@ pub(super) async fn load(engine: &Engine, folder: &Path) -> Result<String, Conta
     if has(engine, &layout.id).await? {
         return Ok(layout.id);
     }
-    upload(engine, layout).await.map_err(ContainerError::Load)
+    within_disk(data_dir, upload(engine, layout)).await.map_err(ContainerError::Load)
 }
 
 async fn upload(engine: &Engine, layout: Layout) -> Result<String, TransferError> {
