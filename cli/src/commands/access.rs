@@ -62,6 +62,10 @@ pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
                     "created organization {name}; create its first token with `atoll tokens api create NAME --org {name} --role admin`"
                 ),
             );
+            out::note(&format!(
+                "warning: it has no quotas, so it can fill a host's disk. If you don't trust it, run `atoll orgs quota {name} {}`",
+                atoll_api_types::orgs::Quotas::DISK_EXAMPLE
+            ));
         }
         OrgsCommand::Quota(args) => quotas::run(*args, global).await?,
         OrgsCommand::Suspend { name, no_wait } => suspension::suspend(&name, no_wait, global).await?,

@@ -110,6 +110,12 @@ pub struct Quotas {
     pub require_microvms: bool,
 }
 
+impl Quotas {
+    /// Flags of `atoll orgs quota` that give all of an organization's files a hard limit.
+    pub const DISK_EXAMPLE: &str =
+        "--volumes 10GiB --default-volume-size 1GiB --disk 4GiB --default-disk 1GiB";
+}
+
 /// An organization's quotas.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct QuotaView {

@@ -6,6 +6,7 @@ pub(crate) mod dns;
 pub(crate) mod paths;
 
 use crate::apps::drains::drained_nodes;
+use crate::apps::quotas;
 use crate::config::Config;
 use crate::domains::domain_dns::DomainDns;
 use crate::domains::public_name;
@@ -13,7 +14,7 @@ use crate::scheduler::Load;
 use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
-use crate::state::store::objects::{CertificateOrder, Org, PlatformDefaults};
+use crate::state::store::objects::{App, CertificateOrder, Org, PlatformDefaults, Quotas};
 use crate::state::traffic::Traffic;
 use crate::state::world::World;
 use crate::tasks::ca::LeadingCa;
@@ -22,8 +23,9 @@ use crate::tasks::publisher::HeldRemovals;
 use atoll_doctor::platform::{Node, NodeQueryResult, Platform};
 use atoll_doctor::{Check, Finding, Report, machine};
 use atoll_mesh_ca::MeshCa;
-use atoll_model::NodeName;
+use atoll_model::{NodeName, OrgName};
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -102,6 +104,7 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
         atoll_process::clock::unix_ms(),
     ));
     report.findings.extend(public_name_finding(sources));
+    report.findings.extend(unlimited_disk_findings(&sources.store));
     let has_tenants = !sources.store.tails::<Org>("").is_empty();
     let name = sources.config.public_name.as_deref().filter(|_| has_tenants);
     report.findings.extend(name.and_then(|name| same_site_finding(name, &sources.config.zone)));
@@ -125,6 +128,24 @@ fn public_name_finding(sources: &Sources) -> Option<Finding> {
         .get::<CertificateOrder>(&public_name::order_tail(name))
         .filter(|_| sources.config.acme.is_some())?;
     Some(atoll_doctor::apps::failed_order(name, &order.error?, order.of_account))
+}
+
+/// Names the tenants that could fill a disk which another organization's apps use.
+fn unlimited_disk_findings(store: &Store) -> Vec<Finding> {
+    let apps = store.tails::<App>("");
+    let orgs = BTreeSet::from_iter(apps.iter().filter_map(|tail| Some(tail.split_once('/')?.0)));
+    let is_unlimited = |org: &&&str| {
+        let quotas = quotas::of(store.get(**org));
+        **org != OrgName::default_org().as_str() && quotas.disk_bytes.and(quotas.volume_bytes).is_none()
+    };
+    let finding = |org: &&str| {
+        Check::Disk.warning(
+            org,
+            "this organization lacks a quota of disk or of volumes, so it can fill a host's disk",
+            &format!("run `atoll orgs quota {org} {}`", Quotas::DISK_EXAMPLE),
+        )
+    };
+    orgs.iter().filter(|_| orgs.len() > 1).filter(is_unlimited).map(finding).collect()
 }
 
 /// Warns if the apps of tenants share the dashboard's cookie jar.
