@@ -18,48 +18,72 @@ fn mentions(spec: &ServiceSpec, signs: &[&str]) -> bool {
     command_line(spec).any(|word| signs.iter().any(|sign| word.contains(sign)))
 }
 
-fn has_word(spec: &ServiceSpec, names: &[&str]) -> bool {
-    let mut words = command_line(spec).flat_map(|argument| argument.split_whitespace());
-    words.any(|word| word.rsplit('/').next().is_some_and(|name| names.contains(&name)))
-}
-
 fn runs_redis(spec: &ServiceSpec) -> bool {
     let image = spec.image.as_ref().map_or("", |image| &image.reference);
     image.contains("redis") || image.contains("valkey") || mentions(spec, &["redis-server", "valkey-server"])
 }
 
-/// A client must not count, whatever its options or its name: it would reach a server before that has its role.
+fn has_sentinel_name(name: &ServiceName) -> bool {
+    name.as_str().trim_end_matches(|last: char| last.is_ascii_digit() || last == '-').ends_with("sentinel")
+}
+
+/// A client must not count, whatever its image, its name or its options: it would reach a server before that has its role.
+/// `redis-sentinel` is a common name of a host too, but only the program is followed by a file.
 fn is_sentinel((name, spec): (&ServiceName, &ServiceSpec)) -> bool {
-    let stem = name.as_str().trim_end_matches(|last: char| last.is_ascii_digit() || last == '-');
-    spec.fixed_port() == Some(SENTINEL_PORT)
-        || has_word(spec, &["redis-sentinel", "valkey-sentinel"])
-        || (has_word(spec, &["--sentinel"]) && runs_redis(spec))
-        || (stem.ends_with("sentinel") && spec.protocol == Protocol::Tcp)
+    let words = Vec::from_iter(command_line(spec).flat_map(|argument| argument.split_whitespace()));
+    let starts_it = |pair: &[&str]| {
+        let has_file = pair[1].contains(".conf");
+        match pair[0].rsplit('/').next() {
+            Some("redis-sentinel" | "valkey-sentinel") => has_file,
+            _ => runs_redis(spec) && pair[0].contains(".conf") && pair[1].starts_with("--sentinel"),
+        }
+    };
+    let listens = spec.fixed_port() == Some(SENTINEL_PORT)
+        || (has_sentinel_name(name) && spec.protocol == Protocol::Tcp && runs_redis(spec));
+    words.windows(2).any(starts_it) || (listens && !mentions(spec, &["redis-cli", "valkey-cli"]))
 }
 
 fn sentinels(services: &BTreeMap<ServiceName, ServiceSpec>) -> impl Iterator<Item = &ServiceName> {
     services.iter().filter(|service| is_sentinel(*service)).map(|(name, _)| name)
 }
 
-/// The services with the data, if the app has a Sentinel.
-fn watched_servers(services: &BTreeMap<ServiceName, ServiceSpec>) -> Vec<ServiceName> {
-    let has_sentinel = sentinels(services).next().is_some();
+/// The services that may be Redis servers with data. Clients with their image are among them.
+fn servers(
+    services: &BTreeMap<ServiceName, ServiceSpec>,
+) -> impl Iterator<Item = (&ServiceName, &ServiceSpec)> {
     let has_data = |spec: &ServiceSpec| ServerKind::of(spec).is_some() && runs_redis(spec);
-    let servers =
-        services.iter().filter(|service| has_sentinel && has_data(service.1) && !is_sentinel(*service));
-    servers.map(|(name, _)| name.clone()).collect()
+    services.iter().filter(move |service| has_data(service.1) && !is_sentinel(*service))
 }
 
-/// Lets only Sentinels and the other servers reach a replaced server until it has its role, and gives it the time to sync
-/// before the next one is replaced. Times in the manifest take precedence.
+/// Those servers, if the app has a Sentinel.
+fn watched_servers(services: &BTreeMap<ServiceName, ServiceSpec>) -> Vec<ServiceName> {
+    let has_sentinel = sentinels(services).next().is_some();
+    servers(services).filter(|_| has_sentinel).map(|(name, _)| name.clone()).collect()
+}
+
+/// Lets only the Sentinels reach a replaced server until it has its role, and gives it the time to sync before the next one
+/// is replaced. Its replicas can wait like any client. The manifest's own settings take precedence.
 pub(crate) fn apply(app: &mut CompiledApp) {
-    let servers = watched_servers(&app.services);
-    let members = Vec::from_iter(sentinels(&app.services).chain(&servers).cloned());
-    for (name, spec) in app.services.iter_mut().filter(|(name, _)| servers.contains(name)) {
-        spec.cluster_peers.extend(members.iter().filter(|member| *member != name).cloned());
+    let (servers, sentinels) =
+        (watched_servers(&app.services), Vec::from_iter(sentinels(&app.services).cloned()));
+    for (_, spec) in app.services.iter_mut().filter(|(name, _)| servers.contains(name)) {
+        if spec.rejoin_peers.is_empty() {
+            spec.rejoin_peers.clone_from(&sentinels);
+        }
         spec.rejoin_ms.get_or_insert(REJOIN_MS);
         spec.min_healthy_ms.get_or_insert(SYNC_MS);
     }
+}
+
+/// Warns of a service that only its name or its options mark as a Sentinel or as its client.
+fn unrecognized_warning(services: &BTreeMap<ServiceName, ServiceSpec>) -> Option<String> {
+    let (server, _) = servers(services).find(|(_, spec)| spec.rejoin_peers.is_empty())?;
+    let (name, _) =
+        services.iter().find(|(name, spec)| has_sentinel_name(name) || mentions(spec, &["sentinel"]))?;
+    Some(format!(
+        "`{name}` mentions a Sentinel, but none was recognized. If one watches `{server}`, a deploy can lose writes: let it \
+         listen on port {SENTINEL_PORT}, or give each server `rejoin_time = \"20s\"` and the Sentinels as `rejoin_peers`"
+    ))
 }
 
 /// The warnings for a change that replaces these services of an app.
@@ -77,16 +101,19 @@ pub(crate) fn warnings(
             REJOIN_MS / 1_000
         )
     });
-    let replaced = servers.iter().filter(|name| is_replaced(name));
-    let pause = replaced.map(rejoin_ms).max().filter(|ms| *ms > 0).map(|ms| {
+    let replaced = servers.iter().filter(|name| is_replaced(name) && rejoin_ms(name) > 0);
+    let pause = replaced.max_by_key(|name| rejoin_ms(name)).map(|name| {
         format!(
             "the clients of a Redis server that is replaced wait for {} s more, so that Sentinel can give it its role \
-             (`rejoin_time`). Only the other servers and these Sentinels don't wait: {}",
-            ms / 1_000,
-            Vec::from_iter(sentinels(services).map(ServiceName::as_str)).join(", ")
+             (`rejoin_time`). Only these don't wait, and must be its Sentinels (`rejoin_peers`): {}",
+            rejoin_ms(name) / 1_000,
+            Vec::from_iter(services[name].rejoin_peers.iter().map(ServiceName::as_str)).join(", ")
         )
     });
-    [fixed_role_warning(services), stale_master, pause].into_iter().flatten().collect()
+    [fixed_role_warning(services), unrecognized_warning(services), stale_master, pause]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// The warnings for a restart of each service of an app that is deployed.
@@ -140,10 +167,10 @@ mod tests {
     #[test]
     fn a_role_on_the_command_line_gets_a_warning_beside_a_sentinel() {
         for (option, other, is_warned) in [
-            ("--replicaof", "run = ['redis-sentinel']", true),
+            ("--replicaof", "run = ['redis-sentinel', 's.conf']", true),
             ("--slaveof", "run = ['./start']\nport = 26379", true),
             ("--replicaof", "run = ['redis-server']", false),
-            ("--dir", "run = ['redis-sentinel']", false),
+            ("--dir", "run = ['redis-sentinel', 's.conf']", false),
         ] {
             let app = app(&format!("service.r.run = ['redis-server', '{option}']\n[service.s]\n{other}"));
             assert_eq!(fixed_role_warning(&app.services).is_some(), is_warned, "{option} {other}");
@@ -151,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_sentinels_and_servers_reach_a_server_that_rejoins() {
+    fn only_sentinels_reach_a_server_that_rejoins() {
         let with = |sentinel: &str| {
             let services = [
                 ("a", "image = 'redis:7'"),
@@ -166,15 +193,38 @@ mod tests {
             apply(&mut app);
             app.services
         };
-        let (watched, unwatched) = (with("run = ['/usr/bin/redis-sentinel']"), with("run = ['top']"));
+        let (watched, unwatched) =
+            (with("run = ['/usr/bin/redis-sentinel', 's.conf']"), with("run = ['top']"));
         let times =
             [&watched, &unwatched].map(|all| Vec::from_iter(all.values().take(3).map(|one| one.rejoin_ms)));
         assert_eq!(times, [[Some(20_000), Some(5_000), None], [None, Some(5_000), None]]);
-        let peers = &watched.values().next().unwrap().cluster_peers;
-        assert_eq!(Vec::from_iter(peers.iter().map(ServiceName::as_str)), ["b", "watch"]);
+        let peers = &watched.values().next().unwrap().rejoin_peers;
+        assert_eq!(Vec::from_iter(peers.iter().map(ServiceName::as_str)), ["watch"]);
         let all = warnings(&watched, |_| true);
         assert!(all[0].starts_with("`b` can return as a master") && all[1].contains("20 s more"), "{all:?}");
-        assert_eq!([&watched, &unwatched].map(|all| warnings(all, |_| false).len()), [1, 0]);
+        assert_eq!(warnings(&watched, |_| false).len(), 1);
+        assert!(matches!(&warnings(&unwatched, |_| true)[..], [one] if one.contains("none was recognized")));
+    }
+
+    #[test]
+    fn a_client_is_no_sentinel() {
+        for (name, keys, expected) in [
+            ("s", "run = ['sh', '-c', 'cp /a/s.conf .; exec redis-sentinel s.conf']", true),
+            ("s", "image = 'redis:8', args = ['/data/s.conf', '--sentinel']", true),
+            ("s", "run = ['./start'], port = 26379", true),
+            ("sentinel-2", "image = 'redis:8', args = ['./start'], port = 5000, protocol = 'tcp'", true),
+            ("app-sentinel", "run = ['python3', 'app.py'], protocol = 'tcp'", false),
+            ("w", "run = ['python3', 'app.py', '--sentinel', 'redis-sentinel'], port = false", false),
+            (
+                "w",
+                "run = ['wait-for-it', 'redis-sentinel', '--', './app', 'app.conf'], protocol = 'tcp'",
+                false,
+            ),
+            ("w", "image = 'redis:8', args = ['redis-cli', '-h', 'redis-sentinel'], port = 26379", false),
+        ] {
+            let app = app(&format!("service.{name} = {{ {keys} }}"));
+            assert_eq!(sentinels(&app.services).count() == 1, expected, "{keys}");
+        }
     }
 
     #[test]
@@ -185,7 +235,7 @@ mod tests {
             ("cp -n /conf/redis.conf /data; redis-server /data/redis.conf", false),
         ] {
             let mut app = app(
-                "service.r = { image = 'redis', volume = [{ name = 'data' }] }\nservice.sentinel = { run = ['a'], protocol = 'tcp' }",
+                "service.r = { image = 'redis', volume = [{ name = 'data' }] }\nservice.sentinel = { run = ['a'], port = 26379 }",
             );
             let server = app.services.values_mut().next().unwrap();
             server.container.args = Some(vec![command.to_owned()]);

@@ -147,6 +147,9 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "fixed" => place.replace('@', "@\npolicy = \"fixed\""),
                 "keep" => place.replace("canary", "bluegreen"),
                 "backup" | "rejoin_time" => format!("{place}[[service.web.volume]]\nname = \"data\"\n"),
+                "rejoin_peers" => {
+                    place.replace('@', "@\nrejoin_time = \"1s\"\nvolume = [{ name = \"data\" }]")
+                }
                 "where" | "tls" => place.replace("run = [\"./web\"]", "endpoints = [\"a:1\"]"),
                 "other_names" => place.replace('@', "@\nsni = [\"a.example.com\"]"),
                 "egress_via" => place.replace('@', "@\negress = [\"a:1\"]"),

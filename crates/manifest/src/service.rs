@@ -212,6 +212,7 @@ pub(super) fn read(
         program: None,
         min_healthy_ms,
         rejoin_ms,
+        rejoin_peers: mesh::read_siblings(table, "rejoin_peers", siblings, problems),
         limits,
         release,
         schedule,

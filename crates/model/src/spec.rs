@@ -288,6 +288,9 @@ pub struct ServiceSpec {
     /// How long an instance that has taken over volumes gets calls only from its cluster's members, ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin_ms: Option<u64>,
+    /// The app's services that reach it during a handover, in place of `cluster_peers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejoin_peers: Vec<crate::ServiceName>,
     /// Limits for the requests to it. A change replaces no instance.
     #[serde(default, skip_serializing_if = "RequestLimits::is_default")]
     pub limits: RequestLimits,
@@ -607,6 +610,11 @@ impl ServiceSpec {
                 "rejoin_time",
                 self.rejoin_ms.is_some() && (self.volumes.is_empty() || !self.network_identity),
                 "it needs a volume, and `network_identity`, which `manifest = 2` turns on",
+            ),
+            (
+                "rejoin_peers",
+                !self.rejoin_peers.is_empty() && self.rejoin_ms.is_none(),
+                "it needs `rejoin_time`",
             ),
             ("scale", is_job && !self.scaling.is_default(), job),
             (

@@ -3028,6 +3028,8 @@ export type ServiceSpec = {
   regions: Record<string, Scale>;
   /** How long an instance that has taken over volumes gets calls only from its cluster's members, ms. */
   rejoin_ms?: number | null;
+  /** The app's services that reach it during a handover, in place of `cluster_peers`. */
+  rejoin_peers?: ServiceName[];
   /** How a new revision takes over. */
   release?: ReleaseSpec;
   /** The services of the app that a deploy updates before it runs this one's release command. */

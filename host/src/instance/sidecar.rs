@@ -79,7 +79,10 @@ impl SidecarHandle {
                     .unwrap_or_default(),
                 is_job: saved.is_job,
                 has_service_address: saved.has_service_address,
-                cluster_peers: saved.spec.cluster_peers.iter().map(ToString::to_string).collect(),
+                cluster_peers: match &saved.spec.rejoin_peers[..] {
+                    [] => saved.spec.cluster_peers.iter().map(ToString::to_string).collect(),
+                    peers => peers.iter().map(ToString::to_string).collect(),
+                },
                 loopback_ports: context.config.egress_loopback_ports.iter().copied().map(u32::from).collect(),
             }),
             ..SidecarState::default()

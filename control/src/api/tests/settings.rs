@@ -105,7 +105,7 @@ fn is_read(field: &str, spec: &ServiceSpec) -> bool {
         ["release", "open_pages_ms"] => spec.protocol.is_http() && !is_external,
         ["release", "abort_if"] => has_requests && !is_external,
         ["min_healthy_ms" | "checks" | "scaling" | "release" | "volumes", ..] => !is_external && !is_job,
-        ["rejoin_ms"] => !spec.volumes.is_empty() && spec.network_identity,
+        ["rejoin_ms" | "rejoin_peers", ..] => !spec.volumes.is_empty() && spec.network_identity,
         ["backup", ..] => !spec.volumes.is_empty(),
         ["egress_by_gateway"] => !spec.egress.is_empty(),
         _ => !is_external,
@@ -141,6 +141,9 @@ fn with_context(table: &str, key: &str) -> String {
         "other_names" => beside("sni = [\"web--shop.localhost\"]"),
         "hostname" | "microvm" => beside("network_identity = true"),
         "rejoin_time" => beside("network_identity = true\nvolume = [{ name = \"data\" }]"),
+        "rejoin_peers" => {
+            beside("network_identity = true\nvolume = [{ name = \"data\" }]\nrejoin_time = \"1s\"")
+        }
         "egress_via" => beside("egress = [\"a.example:1\"]"),
         "time_zone" if table.contains("backup") => beside("schedule = \"0 0 * * *\""),
         "ports" => beside("port = 8080"),

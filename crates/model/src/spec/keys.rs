@@ -277,6 +277,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             is_used: |spec| spec.rejoin_ms.is_some(),
         }],
     }
+    "rejoin_peers" {
+        example: r#"rejoin_peers = ["api"]"#,
+        default: "its cluster's members; for Redis, the Sentinels",
+        text: "The app's other services that reach it during its `rejoin_time`",
+        adjusts: fields!(rejoin_peers),
+    }
     "env" {
         example: r#"env = { LOG = "debug", DB_URL = { secret = "db-url" } }"#,
         default: "none",
