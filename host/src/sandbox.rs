@@ -63,6 +63,9 @@ pub(crate) struct Sandbox {
     /// Volumes among those, each with a further path in [`Self::hidden`].
     #[serde(default)]
     aliases: Vec<(PathBuf, PathBuf)>,
+    /// A further path of its working directory there, in which its commands start.
+    #[serde(default)]
+    home: Option<PathBuf>,
     /// Folders and files below [`PRIVATE`] that the deploy names. It sees them if its user gets there on the host.
     named: Vec<PathBuf>,
     /// Its `/tmp`.
@@ -104,6 +107,8 @@ pub(crate) struct SandboxSpec {
     pub mounts: Vec<VolumeMount>,
     /// Volumes, each with its [stable path](Sandboxes::stable_volume_path).
     pub aliases: Vec<(PathBuf, PathBuf)>,
+    /// The [stable path](Sandboxes::stable_working_dir) of its working directory.
+    pub home: Option<PathBuf>,
     /// A program of the platform that it runs, wherever that is installed.
     pub tool: Option<PathBuf>,
     pub resources: Resources,
@@ -304,6 +309,16 @@ impl Sandboxes {
             .then(|| self.data_dir.join("mounts").join(volume.name.as_str()))
     }
 
+    /// The same for the working directory, if that has a volume in it. Its path on the host changes with each instance.
+    pub(crate) fn stable_working_dir(&self, spec: &ServiceSpec) -> Option<PathBuf> {
+        let has_volume = spec.mounted_volumes().any(|volume| volume.path_in_app().is_some());
+        (self.class_of(spec) == RuntimeClass::Sandbox
+            && spec.network_identity
+            && spec.bundle.is_some()
+            && has_volume)
+            .then(|| self.data_dir.join("app"))
+    }
+
     /// Makes the sandbox of an instance, whose folders are there. `None` if the host separates nothing. Blocks. The
     /// error is for the app's developer.
     pub(crate) fn prepare(&self, occupant: &SandboxSpec) -> Result<Option<Launcher>, String> {
@@ -370,6 +385,7 @@ impl Sandboxes {
             seen,
             mounts: occupant.mounts.clone(),
             aliases: occupant.aliases.clone(),
+            home: occupant.home.clone(),
             named: occupant.named(),
             temporary,
             names,
@@ -411,6 +427,7 @@ impl Sandboxes {
             seen: Self::seen(occupant),
             mounts: occupant.mounts.clone(),
             aliases: occupant.aliases.clone(),
+            home: occupant.home.clone(),
             named: occupant.named(),
             temporary: occupant.temporary.clone(),
             names,
@@ -509,6 +526,7 @@ fn try_one(data_dir: &Path, launcher: &Path) -> Result<(), String> {
         seen: Vec::new(),
         mounts: Vec::new(),
         aliases: Vec::new(),
+        home: None,
         named: Vec::new(),
         temporary: temporary.clone(),
         names: Vec::new(),
@@ -583,6 +601,7 @@ mod tests {
                 volumes: Vec::new(),
                 mounts: Vec::new(),
                 aliases: Vec::new(),
+                home: None,
                 tool: None,
                 resources: Resources::default(),
                 port: 0,

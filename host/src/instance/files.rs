@@ -146,6 +146,7 @@ impl Instance {
         let (mounting, progress) = self.mounting().unzip();
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
+        let has_stable_paths = of_service.iter().any(|volume| self.stable_volume_path(volume).is_some());
         let (mount_points, adoption) = (self.mount_points(), self.adoption());
         let access = volumes::VolumeAccess::of(&self.saved.spec);
         let (size_limits, mut resize) = (self.volume_limits(), self.volume_resize());
@@ -230,7 +231,9 @@ impl Instance {
             let disk_warning = mount_points.prepare().await?.or(disk_warning).or_else(|| {
                 let set = record.volumes.as_ref().filter(|_| record.spec.image.is_none())?;
                 atoll_process::files::blocking(|| {
-                    folders.iter().find_map(|folder| volumes::stale_paths::warning(folder, set))
+                    folders.iter().find_map(|folder| {
+                        volumes::stale_paths::warning(folder, Some(set).filter(|_| !has_stable_paths))
+                    })
                 })
             });
             let volume_warning = resize.as_ref().map_or(record.volume_warning, VolumeResize::warning);

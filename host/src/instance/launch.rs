@@ -144,6 +144,7 @@ impl Instance {
                 .mounted_volumes()
                 .filter_map(|volume| Some((self.volume_folder(&volume), self.stable_volume_path(&volume)?)))
                 .collect(),
+            home: self.context.runtime.sandboxes.stable_working_dir(&saved.spec),
             tool: saved.build.as_ref().map(|_| self.context.runtime.launcher.clone()),
             resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },

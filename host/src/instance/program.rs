@@ -124,9 +124,11 @@ impl Instance {
     /// precedence.
     pub(super) fn environment(&self) -> BTreeMap<String, String> {
         let mut environment = self.context.runtime.base_environment.clone();
+        let home = self.context.runtime.sandboxes.stable_working_dir(&self.saved.spec);
+        let home = home.unwrap_or_else(|| self.working_dir());
         if self.context.runtime.sandboxes.is_on || matches!(self.program.isolation, Isolation::Sandbox(_)) {
             // Those of the host's user are out of reach.
-            environment.insert("HOME".to_owned(), self.working_dir().display().to_string());
+            environment.insert("HOME".to_owned(), home.display().to_string());
             environment.insert("TMPDIR".to_owned(), "/tmp".to_owned());
         }
         environment
@@ -136,10 +138,9 @@ impl Instance {
         environment.extend(self.template_values());
         environment.extend(self.own_variables());
         if let Some((built, path)) = self.saved.spec.built.as_ref().zip(environment.get_mut("PATH")) {
-            let root = self.working_dir();
-            let runtime =
-                Some(root.join(atoll_bundle::RUNTIME_FOLDER).join("bin")).filter(|bin| bin.is_dir());
-            let folders = built.path.iter().map(|folder| root.join(folder)).chain(runtime);
+            let runtime = std::path::Path::new(atoll_bundle::RUNTIME_FOLDER).join("bin");
+            let runtime = self.working_dir().join(&runtime).is_dir().then(|| home.join(runtime));
+            let folders = built.path.iter().map(|folder| home.join(folder)).chain(runtime);
             let folders = folders.map(|folder| format!("{}:", folder.display()));
             path.insert_str(0, &folders.collect::<String>());
         }

@@ -67,6 +67,10 @@ fn lock_in(sandbox: &Sandbox, machine: Option<&Machine>) -> Result<(), String> {
     set_thread_groups(&groups).map_err(io::Error::from).map_err(at("its groups"))?;
     see_few_files(sandbox).map_err(at("its files"))?;
     sandbox.mounts.iter().try_for_each(|mount| mount_volume(&here, mount)).map_err(at("its volumes"))?;
+    if let Some(home) = &sandbox.home {
+        mount_home(&here, home).map_err(at("its folder"))?;
+    }
+    let here = sandbox.home.as_ref().unwrap_or(&here);
     let image = machine.and_then(|machine| machine.image.as_ref());
     let mut user = image.map_or(sandbox.user, |image| image.root_id);
     let of_guest = at("the files of its microVM, for which the host needs the current `vm.conf`");
@@ -88,7 +92,7 @@ fn lock_in(sandbox: &Sandbox, machine: Option<&Machine>) -> Result<(), String> {
     let user = Uid::from_raw(user);
     set_thread_res_uid(user, user, user).map_err(io::Error::from).map_err(at("its user"))?;
     // With the user's rights, since the deploy may have named the folder.
-    std::env::set_current_dir(&here).map_err(|cause| closed(&here, &cause))?;
+    std::env::set_current_dir(here).map_err(|cause| closed(here, &cause))?;
     set_no_new_privs(true).map_err(io::Error::from).map_err(at("its rights"))?;
     syscalls::refuse().map_err(|error| format!("its system calls: {error}"))
 }
@@ -141,6 +145,12 @@ fn mount_volume(working_dir: &PathBuf, VolumeMount { volume, path }: &VolumeMoun
         Err(Errno::LOOP) => Ok(()),
         place => put(&held(volume)?.0, &path_of(&place?)),
     }
+}
+
+/// Mounts the working directory, with its volumes, at a further path.
+fn mount_home(working_dir: &PathBuf, home: &Path) -> io::Result<()> {
+    let (source, place) = (held(working_dir)?.0, make_reachable(home, false)?);
+    Ok(rustix::mount::mount_bind_recursive(path_of(&source), path_of(&place))?)
 }
 
 fn held(path: &PathBuf) -> io::Result<(OwnedFd, PathBuf)> {

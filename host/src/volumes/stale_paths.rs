@@ -1,8 +1,8 @@
-//! Finds configuration files that name the folder of other volumes, as after a restore. Such a program would not start, or
-//! would go on with the replaced data.
+//! Finds configuration files with a path of the host that changes: that of a set of volumes in a restore, and that of an
+//! instance in each deploy. Such a program would not start, or would go on with the replaced data.
 
 use atoll_bundle::open_below;
-use atoll_model::ObjectId;
+use atoll_model::{InstanceId, ObjectId, Volume};
 use std::collections::VecDeque;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -13,23 +13,27 @@ const EXTENSIONS: [&str; 9] = ["cfg", "cnf", "conf", "ini", "json", "toml", "xml
 const ENTRIES_MAX: usize = 500;
 const FILE_BYTES_MAX: u64 = 256 << 10;
 
-/// Returns a warning about the first such file near the top of a volume of this set. Blocks.
-pub(crate) fn warning(volume: &Path, set: &ObjectId) -> Option<String> {
+/// Returns a warning about the first such file near the top of a volume. A program that has only the host's path may name
+/// its `own_set`. Blocks.
+pub(crate) fn warning(volume: &Path, own_set: Option<&ObjectId>) -> Option<String> {
     let name = volume.file_name()?.to_str()?;
-    let names_other_set = |text: &str| {
-        let mut paths = text.split("/volumes/").skip(1).filter_map(|rest| rest.split_once('/'));
-        paths.any(|(id, rest)| rest.starts_with(name) && id.parse::<ObjectId>().is_ok_and(|id| id != *set))
+    let has_stale_path = |text: &str| {
+        let below = |folder| text.split(folder).skip(1).filter_map(|rest| rest.split_once('/'));
+        let is_other_set = |id: &str| id.parse::<ObjectId>().is_ok_and(|id| Some(&id) != own_set);
+        below("/volumes/").any(|(id, rest)| rest.starts_with(name) && is_other_set(id))
+            || below("/instances/").any(|(id, _)| id.parse::<InstanceId>().is_ok())
     };
     let file = configuration_files(volume).into_iter().find(|file| {
         let (mut content, opened) =
             (Vec::new(), file.to_str().and_then(|file| open_below(volume, file).ok()));
         opened.is_some_and(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content).is_ok())
-            && names_other_set(&String::from_utf8_lossy(&content))
+            && has_stale_path(&String::from_utf8_lossy(&content))
     })?;
     Some(format!(
-        "`{name}/{:.100}` has the path of other volumes, so the program may use their data: replace it with the present \
-         path from the volume's variable, and restart",
-        file.to_string_lossy().escape_debug().to_string()
+        "`{name}/{:.100}` has a path that changes in a restore or a deploy, so the program may not start, or use replaced \
+         data: replace it with the present path in ${}, and restart",
+        file.to_string_lossy().escape_debug().to_string(),
+        Volume::named(name.parse().ok()?).variable()
     ))
 }
 
@@ -58,7 +62,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn only_a_configuration_with_another_set_s_path_is_named() {
+    fn only_a_configuration_with_a_path_that_changes_is_named() {
         let [own, other] = [1, 2].map(|number| ObjectId::from_parts(number, number.into()));
         let folder = tempfile::tempdir().unwrap();
         let volume = folder.path().join("data");
@@ -69,8 +73,12 @@ mod tests {
         };
         write("server.log", &other);
         write("etc/redis.conf", &own);
-        assert_eq!(warning(&volume, &own), None);
+        assert_eq!(warning(&volume, Some(&own)), None);
+        assert!(warning(&volume, None).is_some(), "it has a stable path instead");
         write("etc/redis.conf", &other);
-        assert!(warning(&volume, &own).unwrap().starts_with("`data/etc/redis.conf` has the path"));
+        assert!(warning(&volume, Some(&own)).unwrap().starts_with("`data/etc/redis.conf` has a path"));
+        let instance = InstanceId::from_parts(1, 1);
+        fs::write(volume.join("etc/redis.conf"), format!("dir /a/instances/{instance}/files/data")).unwrap();
+        assert!(warning(&volume, Some(&own)).unwrap().contains("$VOLUME_DATA"));
     }
 }

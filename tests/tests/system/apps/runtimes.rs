@@ -168,7 +168,7 @@ const CASES: [Case; 21] = [
         // A stored path leads to the restored data, or else the restore says that it doesn't.
         let at_stored_path =
             runtime.sh("web", "read key path <$VOLUME_DATA/server.conf; busybox cat $path/row");
-        let is_warned = restore.stderr.contains("`data/server.conf` has the path of other volumes");
+        let is_warned = restore.stderr.contains("`data/server.conf` has a path that changes");
         assert_eq!(at_stored_path, if is_warned { "second" } else { "first" }, "{restore:?}");
     }),
     ("retained data", |runtime| {
