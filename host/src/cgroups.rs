@@ -4,6 +4,8 @@
 //! organizations get equal [shares] below it. The names are those of systemd's slices, so that the containers and builds
 //! that systemd places get into the same tree.
 
+pub(crate) mod cpu_weights;
+mod io_cost;
 pub(crate) mod shares;
 
 use atoll_model::{InstanceId, NodeName, OrgName, Resources};
@@ -186,7 +188,8 @@ impl OrgCgroups {
                     return Err(cause);
                 }
                 // A controller that this kernel lacks shows when its limit is set.
-                CONTROLLERS.iter().for_each(|controller| drop(fs::write(&file, format!("+{controller}"))));
+                let controllers = CONTROLLERS.iter().chain(&["io"]);
+                controllers.for_each(|controller| drop(fs::write(&file, format!("+{controller}"))));
             }
         }
         Ok(())
@@ -218,6 +221,12 @@ impl Hierarchy {
     fn groups(&self, path: &str) -> Vec<PathBuf> {
         let mut groups = CONTROLLERS.map(|controller| self.group(controller, path)).to_vec();
         groups.dedup();
+        // Version 1 counts CPU time in a controller of its own, which mostly shares the tree of `cpu`.
+        if let Self::Separate(root) = self
+            && root.join("cpuacct").symlink_metadata().is_ok_and(|tree| tree.is_dir())
+        {
+            groups.push(self.group("cpuacct", path));
+        }
         groups
     }
 
@@ -252,7 +261,7 @@ impl Hierarchy {
                 set(group, "memory.max", memory.map(|bytes| bytes.to_string()));
                 set(group, "pids.max", processes.map(|count| count.to_string()));
             }
-            (Self::Separate(_), [cpu, of_memory, pids]) => {
+            (Self::Separate(_), [cpu, of_memory, pids, ..]) => {
                 set(cpu, "cpu.cfs_period_us", quota.map(|_| PERIOD_US.to_string()));
                 set(cpu, "cpu.cfs_quota_us", quota.map(|quota| quota.to_string()));
                 set(of_memory, "memory.limit_in_bytes", memory.map(|bytes| bytes.to_string()));

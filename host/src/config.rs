@@ -58,6 +58,10 @@ pub struct Config {
     /// The memory that all instances together must leave to the platform, bytes. Default: a tenth, from 256 MiB to 2 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_reserve_bytes: Option<u64>,
+    /// The latency at which a disk counts as saturated once organizations share it, ms; 0 does not divide its bandwidth.
+    /// Default: 25 with `hard_disk_limits`, and otherwise none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_latency_target_ms: Option<u16>,
     /// The name of the slice with all instances. Default `atoll`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slice: Option<atoll_model::NodeName>,
@@ -256,6 +260,7 @@ impl Default for Config {
             volume_bytes_max: None,
             hard_disk_limits: false,
             memory_reserve_bytes: None,
+            disk_latency_target_ms: None,
             slice: None,
             engine: None,
             container_network: None,
