@@ -20,6 +20,8 @@ from .processes import Failure, PidFile, Process, attempt, run, until
 NEEDS = ("namespaces", "loop", "nspawn", "ext4", "dpkg")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 CGROUPS = [d for d in ("/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified") if os.path.isdir(d)] or ["/sys/fs/cgroup"]
+# On a host with version 1, the trees that a machine with `has_controllers` gets its part of.
+CONTROLLERS = sorted({os.path.realpath(d) for c in ("cpu", "cpuacct", "memory", "pids") if os.path.isdir(d := f"/sys/fs/cgroup/{c}")})
 # The image is sparse.
 DISK_SIZE = "16G"
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
@@ -62,14 +64,18 @@ class Machine:
     def has_systemd(self) -> bool:
         return (self.base / "usr/lib/systemd/systemd").exists()
 
-    def power_on(self, *options: str) -> Process:
-        """The options are those of systemd-nspawn, and must give the machine a network of its own."""
+    def power_on(self, *options: str, has_controllers: bool = False) -> Process:
+        """The options are those of systemd-nspawn, and must give the machine a network of its own.
+
+        With `has_controllers`, it has the cgroup version of this host. Under version 1 it must remount them to write there.
+        """
         if self.nspawn.pid():
             raise Failure(f"{self.name} is already on")
-        cgroups = "".join(f"mkdir -p {c}/{self.name}; echo $$ >{c}/{self.name}/cgroup.procs; " for c in CGROUPS)
+        controllers = CONTROLLERS * has_controllers
+        cgroups = "".join(f"mkdir -p {c}/{self.name}; echo $$ >{c}/{self.name}/cgroup.procs; " for c in CGROUPS + controllers)
         # nspawn keeps its state there, and would leave it behind if it were killed.
         state = "mkdir -p /run/systemd/nspawn; mount -n -t tmpfs tmpfs /run/systemd/nspawn; "
-        nspawn = f"""env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
+        nspawn = f"""env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY={0 if controllers else 1}
             systemd-nspawn --quiet --register=no --keep-unit --resolv-conf=off --timezone=off --link-journal=no
             --console=pipe --machine={self.name} --directory=mount --capability=CAP_NET_ADMIN --system-call-filter=bpf
             --rlimit=RLIMIT_NOFILE=1024:{resource.getrlimit(resource.RLIMIT_NOFILE)[1]}""".split()
@@ -150,7 +156,7 @@ class Machine:
 
     def remove_cgroups(self) -> bool:
         """Kills what is still in them, and returns whether they are gone."""
-        tops = [Path(hierarchy, self.name) for hierarchy in CGROUPS]
+        tops = [Path(hierarchy, self.name) for hierarchy in CGROUPS + CONTROLLERS]
         for group in [group for top in tops for group, _, _ in os.walk(top, topdown=False)]:
             with contextlib.suppress(OSError):
                 # A process of another PID namespace is listed as 0.

@@ -11,7 +11,7 @@ from guest import Guest
 from lab import suite
 from laptop import ACME, atoll, dns_records, refused, step
 from losses import losses
-from neighbours import guest_neighbours, neighbours
+from neighbours import busy_neighbours, guest_neighbours, neighbours
 from rig import on, run, wait_until
 
 ADDRESS, IPV6, SECOND = "198.51.100.10", "2001:db8:1::10", "203.0.113.10"
@@ -182,4 +182,4 @@ def guest():
         wait_until("the host builds and runs images again", 900, lambda: "can use it" in run("laptop", "atoll doctor -o json").stdout)
 
 
-JOURNEYS = {journey.__name__.replace("_", "-"): journey for journey in (apps, upgraded, ipv6, guest, disaster, losses, neighbours, guest_neighbours)}
+JOURNEYS = {journey.__name__.replace("_", "-"): journey for journey in (apps, upgraded, ipv6, guest, disaster, losses, neighbours, busy_neighbours, guest_neighbours)}

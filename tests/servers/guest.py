@@ -16,9 +16,9 @@ INSTALL = """cd mount; printf '#!/bin/sh\\nexit 101\\n' >usr/sbin/policy-rc.d; c
 
 
 class Guest:
-    def __init__(self, address, memory_mib=3072, has_packages=False):
-        """With `has_packages`, those of `atoll setup` and PostgreSQL are installed already."""
-        self.memory_mib = memory_mib
+    def __init__(self, address, memory_mib=3072, has_packages=False, disk_mib_per_s=0):
+        """With `has_packages`, those of `atoll setup` and PostgreSQL are installed already. A disk's speed of 0 is no limit."""
+        self.memory_mib, self.disk_mib_per_s = memory_mib, disk_mib_per_s
         self.address, self.base = address, debian.root(13, PACKAGES)
         self.machine = Machine(rig.ns("guest"), rig.WORK / "qemu/guest")
         gateway = address.rsplit(".", 1)[0] + ".1"
@@ -43,7 +43,8 @@ class Guest:
         command = """qemu-system-x86_64 -accel tcg,tb-size=2048 -smp 1 -nodefaults -display none -serial stdio
             -device nvme,drive=disk,serial=1 -device virtio-rng-pci
             -netdev tap,id=net,ifname=to-guest,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile=""".split()
-        command += ["-drive", f"id=disk,if=none,format=raw,cache=none,file={self.machine.disk}", "-kernel", str(self.base / "vmlinuz")]
+        drive = f"id=disk,if=none,format=raw,cache=none,throttling.bps-write={self.disk_mib_per_s << 20},file={self.machine.disk}"
+        command += ["-drive", drive, "-kernel", str(self.base / "vmlinuz")]
         command += ["-m", str(self.memory_mib)]
         command += ["-append", "root=/dev/nvme0n1 rootwait rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off"]
         process = rig.background("guest", "router", command)

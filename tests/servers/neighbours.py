@@ -1,15 +1,21 @@
 """One organization exhausts the resources of a server in turn, while another one's app takes writes."""
 
+import gzip
+import hashlib
+import json
 import shlex
 import shutil
+import tarfile
 import threading
 import time
 from contextlib import contextmanager
 from pathlib import Path
 
+import downloads
 import rig
 from disaster import atoll
 from guest import Guest
+from lab.processes import until
 from laptop import ACME, step
 from rig import on, run, wait_until
 
@@ -17,6 +23,8 @@ ADDRESS = "198.51.100.10"
 DATA = "/var/lib/atoll/node"
 TIMEOUT = 600
 WRITES_MAX = 100_000
+# How long a resource stays exhausted, so that a p99 is not simply the slowest request.
+SECONDS = 40
 PROGRAM = 'run = ["perl", "web.pl"]\nfiles = ["web.pl"]\n'
 CONTAINER = 'build.context = "."\n'
 DOCKERFILE = 'FROM scratch\nCOPY --from=atoll-system-tools / /\nCMD ["busybox", "httpd", "-f", "-p", "8080"]\nEXPOSE 8080\n'
@@ -46,16 +54,18 @@ def inside(app, script):
 
 
 def curl(app, path, options="", client="inet"):
-    return run(client, f"curl -sm 60 {options} -H 'Host: {app}.apps.example.com' 'http://{ADDRESS}{path}'").stdout
+    """The client stands for another machine, so it does not wait for this one's processors."""
+    return run(client, f"{'chrt --fifo 1' * (client == 'inet')} curl -sm 60 {options} -H 'Host: {app}.apps.example.com' 'http://{ADDRESS}{path}'").stdout
 
 
 class Neighbour:
     def __init__(self):
         self.acknowledged: set[str] = set()
+        self.idle_p99: dict[str, float] = {}
 
     @contextmanager
     def writes_during(self, name):
-        """No request may fail. The latencies are only reported."""
+        """No request may fail. The latencies are only reported, beside those of the first call."""
         writes, reads, stop = [], [], threading.Event()
 
         def request(path, method):
@@ -65,7 +75,7 @@ class Neighbour:
         def write():
             for number in range(len(self.acknowledged), WRITES_MAX):
                 writes.append((*request(f"/write/{number}", "POST"), str(number)))
-                reads.append(request("/", "GET"))
+                reads.append(request("/secret", "GET"))
                 if stop.wait(0.05):
                     return
 
@@ -79,7 +89,9 @@ class Neighbour:
             writer.join()
         for kind, results in ("synced writes", writes), ("reads", reads):
             times = sorted(result[0] for result in results)
-            print(f"    {len(times)} {kind}, p50 {times[len(times) // 2]:.0f} ms, p99 {times[len(times) * 99 // 100]:.0f} ms", flush=True)
+            p50, p99 = times[len(times) // 2], times[len(times) * 99 // 100]
+            ratio = p99 / self.idle_p99.setdefault(kind, p99)
+            print(f"    {len(times)} {kind}, p50 {p50:.0f} ms, p99 {p99:.0f} ms ({ratio:.1f} x idle), most {times[-1]:.0f} ms", flush=True)
         assert {body for _, body, _ in writes} == {"written"}, [result for result in writes if result[1] != "written"]
         assert not (failed := [body for _, body in reads if not body.startswith("none\n")]), failed
         self.acknowledged |= {number for _, _, number in writes}
@@ -137,6 +149,47 @@ def disk_quota():
     assert "No space left" in output and before - free_mebibytes() < 400, output
 
 
+def publish_large_image():
+    """Gives the stand-in for Docker Hub the image `large`, whose layer of 3 MB unpacks to 3 GiB."""
+    def add_blob(media_type, data):
+        digest = hashlib.sha256(data).hexdigest()
+        (folder := downloads.images() / "blobs/sha256" / digest[:2] / digest).mkdir(parents=True, exist_ok=True)
+        (folder / "data").write_bytes(data)
+        return {"mediaType": f"application/vnd.oci.image.{media_type}", "digest": f"sha256:{digest}", "size": len(data)}
+
+    file, zeros, unpacked = tarfile.TarInfo("zeros"), bytes(1 << 20), hashlib.sha256()
+    file.size = 3 << 30
+    for part in file.tobuf(), *[zeros] * 3073:
+        unpacked.update(part)
+    layer = add_blob("layer.v1.tar+gzip", gzip.compress(file.tobuf()) + gzip.compress(zeros) * 3073)
+    rootfs = {"type": "layers", "diff_ids": [f"sha256:{unpacked.hexdigest()}"]}
+    config = {"architecture": on("fra", "dpkg --print-architecture").strip(), "os": "linux", "rootfs": rootfs, "config": {"Cmd": ["/zeros"]}}
+    manifest = {"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "layers": [layer]}
+    manifest["config"] = add_blob("config.v1+json", json.dumps(config).encode())
+    digest = add_blob("manifest.v1+json", json.dumps(manifest).encode())["digest"]
+    rig.write(downloads.images() / "repositories/library/large/_manifests/tags/latest/current/link", digest)
+
+
+def large_image():
+    """The engine would unpack it until the disk is full."""
+    publish_large_image()
+    server(f"fallocate -l {free_mebibytes() - 2500}M /filler")
+    rig.write(rig.SHARE / "initech/large/atoll.toml", 'manifest = 2\napp = "large"\nregions.ams.min = 1\n'
+              '[service.main]\nimage = "large"\nport = false\n')
+    atoll("deploy -f large/atoll.toml --no-wait", "initech")
+    free = []
+
+    def has_failed():
+        free.append(shutil.disk_usage(rig.root("fra")).free >> 20)
+        return len(free) % 20 == 0 and "has no room for it" in atoll("status large 2>&1 || true", "initech")
+
+    until("the pull fails", has_failed, TIMEOUT, 0.05)
+    atoll("delete large", "initech")
+    assert min(free) > 500, min(free)
+    wait_until("the space is back", 60, lambda: free_mebibytes() > 2400)
+    server("rm /filler")
+
+
 def free_mebibytes():
     return int(server(f"df -m --output=avail {DATA}").split()[-1])
 
@@ -177,9 +230,14 @@ def preallocation():
     wait_until("the app has its data", TIMEOUT, lambda: inside("hog", "cat $VOLUME_DATA/marker").strip() == "kept")
 
 
+def repeat(script):
+    """A script that runs another one again and again."""
+    return f"end=$(($(date +%s) + {SECONDS})); while [ $(date +%s) -lt $end ]; do {script}; done"
+
+
 def memory():
     """The greedy process is a worker, so its program goes on."""
-    assert "137" in (output := inside("hog", "dd if=/dev/zero of=/dev/null bs=900M count=1; echo $?")), output
+    assert "137" in (output := inside("hog", repeat("dd if=/dev/zero of=/dev/null bs=900M count=1; echo $?"))), output
     wait_until("its status says why", 60, lambda: "lack of memory" in atoll("status hog 2>&1", "globex"))
 
 
@@ -187,17 +245,32 @@ def processes():
     """Needs a kernel of its own, whose limit it lowers."""
     server("echo 1000 >/proc/sys/kernel/threads-max")
     wait_until("the host follows", 60, lambda: server("cat /sys/fs/cgroup/atoll.slice/pids.max").strip() == "750")
-    script = 'for (1..2000) { $pid = fork // last; $pid or sleep 300, exit; push @all, $pid } sleep 20; kill 9, @all; 1 while wait > 0; print 0+@all'
-    assert 375 < int(count := inside("hog", f"perl -e '{script}'")) < 750, count
+    script = f"for (1..2000) {{ $pid = fork // last; $pid or sleep 300, exit; push @all, $pid }} sleep {SECONDS}; kill 9, @all; "
+    assert 375 < int(count := inside("hog", f"perl -e '{script}1 while wait > 0; print 0+@all'")) < 750, count
+
+
+BUSY = f"perl -e '$end = time + {SECONDS}; fork for 1..5; 1 while time < $end; 1 while wait > 0'"
 
 
 def cpu():
-    inside("hog", "perl -e '$end = time + 60; fork for 1..5; 1 while time < $end; 1 while wait > 0'")
+    inside("hog", BUSY)
 
 
 def builds():
-    command = "perl -e '$end = time + 30; fork for 1..4; 1 while time < $end; 1 while wait > 0'"
-    deploy("globex", "busy", f'run = ["perl", "web.pl"]\nbuild.install = "{command}"\n' + volume())
+    deploy("globex", "busy", f'run = ["perl", "web.pl"]\nbuild.install = "{BUSY}"\n' + volume())
+
+
+def bandwidth(app="hog"):
+    """Needs cgroup v2: version 1 does not know whose pages it writes back."""
+    script = repeat("dd if=/dev/zero of=/tmp/flood bs=1M count=200 conv=fsync 2>&1 | tail -1") + "; rm /tmp/flood"
+    print("    the flood:", inside(app, script).splitlines()[-1], flush=True)
+
+
+def bandwidth_in_an_image():
+    """The flood then does not hold the journal of the host's file system."""
+    deploy("globex", "bounded", PROGRAM + volume() + 'resources.disk = "250MiB"')
+    bandwidth("bounded")
+    atoll("delete bounded", "globex")
 
 
 def deploy_and_back_up(size):
@@ -217,12 +290,16 @@ def database():
     assert server("grep oom_kill /proc/vmstat").split() == ["oom_kill", "0"]
 
 
-def drill(*first_steps):
+def drill(*first_steps, has_database=False):
     with step("three apps"):
         add_tenants()
+    # Its checks go on, and so belong to the idle state.
+    if has_database:
+        with step("a database"):
+            database()
     neighbour = Neighbour()
     with neighbour.writes_during("idle"):
-        time.sleep(20)
+        time.sleep(SECONDS)
     for run_step in first_steps:
         with neighbour.writes_during(run_step.__name__):
             run_step()
@@ -240,30 +317,35 @@ def drill(*first_steps):
         preallocation()
     with neighbour.writes_during("connections"):
         # From another address, because each client has a share too.
-        assert "edge-full" in curl("hog", "/hang/[1-100]", "-m 20 -Z --parallel-immediate --parallel-max 100", "laptop")
+        assert "edge-full" in curl("hog", "/hang/[1-100]", f"-m {SECONDS - 5} -Z --parallel-immediate --parallel-max 100", "laptop")
     with neighbour.writes_during("logs"):
-        deploy("globex", "loud", 'run = ["sh", "-c", "timeout 20 yes line & exec perl web.pl"]\nfiles = ["web.pl"]\n')
-        time.sleep(20)
+        deploy("globex", "loud", f'run = ["sh", "-c", "timeout {SECONDS} yes line & exec perl web.pl"]\nfiles = ["web.pl"]\n')
+        time.sleep(SECONDS)
     with neighbour.writes_during("a larger volume"):
         deploy_and_back_up("200MiB")
     return neighbour
 
 
-def neighbours():
-    rig.rent("fra", ADDRESS)
+def rent(has_controllers=False):
+    rig.rent("fra", ADDRESS, has_controllers=has_controllers)
     rig.machine("fra").bypass_page_cache()
     devices = ["c /dev/loop-control 0600 - - - 10:237", *(f"b /dev/loop{number} 0600 - - - 7:{number}" for number in range(256))]
     rig.write(rig.root("fra") / "etc/tmpfiles.d/loop.conf", "\n".join(devices))
     on("fra", "systemd-tmpfiles --create loop.conf; sync -f /")
+
+
+def neighbours():
+    rent()
     install()
     neighbour = drill()
-    with neighbour.writes_during("builds, and a container's disk"):
-        builds()
+    with neighbour.writes_during("a container's disk"):
         container_limits()
         flood("box", "/log", launcher="busybox")
     with neighbour.writes_during("a quota of disk"):
         server("rm -f /filler")
         disk_quota()
+    with neighbour.writes_during("a large image"):
+        large_image()
     with neighbour.writes_during("deleted files"):
         deleted_files()
     with step("a power cut"):
@@ -278,11 +360,20 @@ def neighbours():
         on("fra", "atoll uninstall --yes; rm -r /var/lib/atoll")
 
 
+def busy_neighbours():
+    """The same with this machine's cgroup controllers, under which a nested engine can't run. Apps get 768 MiB."""
+    rent(has_controllers=True)
+    install("--no-containers")
+    reserve = int(server("awk '/MemTotal/ {print $2}' /proc/meminfo")) * 1024 - (768 << 20)
+    server(rf"sed -i '/^\[host\]/a memory_reserve_bytes = {reserve}' /etc/atoll/node.toml")
+    drill(memory, cpu, builds).check()
+
+
 def guest_neighbours():
-    """The same with cgroup v2, whose controllers the rig's servers lack, on the smallest server.
+    """The same with cgroup v2 and a kernel of its own, on the smallest server, whose disk writes 40 MiB/s.
 
     Emulation is too slow for a container to start in time.
     """
-    Guest(ADDRESS, memory_mib=1024, has_packages=True).boot()
+    Guest(ADDRESS, memory_mib=1024, has_packages=True, disk_mib_per_s=40).boot()
     install("--no-containers")
-    drill(database, memory, cpu, builds, processes).check()
+    drill(memory, cpu, builds, processes, bandwidth, bandwidth_in_an_image, has_database=True).check()

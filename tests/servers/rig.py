@@ -223,7 +223,7 @@ def set_address(name, address):
     )
 
 
-def rent(name, address, nat=False, delay_ms=0, image=debian.SERVER):
+def rent(name, address, nat=False, delay_ms=0, image=debian.SERVER, has_controllers=False):
     """A fresh machine with the packages of `image`. With `nat`, its own address is a private one."""
     plug(f"{name}-nat" if nat else name, name, delay_ms)
     if nat:
@@ -237,7 +237,7 @@ def rent(name, address, nat=False, delay_ms=0, image=debian.SERVER):
     set_address(name, address)
     base = debian.root(int((WORK / "release").read_text()), image)
     machine(name).create(base, {**first_files(base), "etc/containers/containers.conf.d/10-nested.conf": NESTED_ENGINE})
-    boot(name)
+    boot(name, has_controllers=has_controllers)
     if image == debian.SERVER:
         machine(name).offer(*SETUP_PACKAGES)
 
@@ -260,13 +260,17 @@ def install(name, *packages):
     machine(name).install(*packages)
 
 
-def boot(*names):
+def boot(*names, has_controllers=False):
     consoles = {
-        name: machine(name).power_on(f"--network-namespace-path=/run/netns/{ns(name)}", f"--bind={SHARE}:/share")
+        name: machine(name).power_on(
+            f"--network-namespace-path=/run/netns/{ns(name)}", f"--bind={SHARE}:/share", has_controllers=has_controllers
+        )
         for name in names
     }
     for name, console in consoles.items():
         machine(name).wait_for_boot(console)
+        for tree in machines.CONTROLLERS * has_controllers:
+            on(name, f"mount -o remount,bind,rw {tree}")
 
 
 def command(name, script):

@@ -1,4 +1,5 @@
-# `/write/ID` appends ID to a file in the volume, and `/hang` takes a minute. Any other path lists the secret and all ids.
+# `/write/ID` appends ID to a file in the volume, and `/hang` takes a minute. `/secret` has the secret, and any
+# other path also all ids.
 use strict;
 use warnings;
 use IO::Socket::INET;
@@ -15,6 +16,8 @@ while (1) {
     my $body = "written";
     if ($request =~ m{ /write/(\S+)}) {
         syswrite($file, "$1\n") && $file->sync or die $!;
+    } elsif ($request =~ m{ /secret}) {
+        $body = "$ENV{PASSWORD}\n";
     } else {
         seek($file, 0, 0);
         $body = join("", "$ENV{PASSWORD}\n", <$file>);
