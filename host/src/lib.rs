@@ -17,6 +17,7 @@ mod check;
 mod config;
 mod container;
 mod disk;
+mod disk_space;
 mod expand;
 mod family;
 mod fleet;

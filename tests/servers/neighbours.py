@@ -88,7 +88,7 @@ class Neighbour:
             stop.set()
             writer.join()
         for kind, results in ("synced writes", writes), ("reads", reads):
-            times = sorted(result[0] for result in results)
+            times = sorted(float(result[0]) for result in results)
             p50, p99 = times[len(times) // 2], times[len(times) * 99 // 100]
             ratio = p99 / self.idle_p99.setdefault(kind, p99)
             print(f"    {len(times)} {kind}, p50 {p50:.0f} ms, p99 {p99:.0f} ms ({ratio:.1f} x idle), most {times[-1]:.0f} ms", flush=True)

@@ -1,7 +1,7 @@
 //! Ends the transfer of an image before it fills the disk. A layer of 10 MB can unpack to 10 GB, and engines have no limit.
 
 use super::error::TransferError;
-use crate::disk::DiskSpace;
+use crate::disk_space::DiskSpace;
 use crate::family;
 use atoll_process::stat::pids;
 use rustix::process::{Signal, geteuid};
