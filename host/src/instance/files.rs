@@ -232,7 +232,7 @@ impl Instance {
                 let set = record.volumes.as_ref().filter(|_| record.spec.image.is_none())?;
                 atoll_process::files::blocking(|| {
                     folders.iter().find_map(|folder| {
-                        volumes::stale_paths::warning(folder, Some(set).filter(|_| !has_stable_paths))
+                        volumes::stale_paths::warning(folder, (!has_stable_paths).then_some(set))
                     })
                 })
             });
