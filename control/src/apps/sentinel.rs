@@ -7,6 +7,7 @@ use atoll_model::{AppName, OrgName, Protocol, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 /// A former master starts as a master. Sentinel makes it a replica at its second `INFO`, 10 s after the first or after the
 /// end of a failover. No check can wait for that: a master without a replica must stay healthy.
@@ -18,9 +19,13 @@ fn mentions(spec: &ServiceSpec, signs: &[&str]) -> bool {
     command_line(spec).any(|word| signs.iter().any(|sign| word.contains(sign)))
 }
 
+/// An image that the platform builds has no name, and its command is in the image.
 fn runs_redis(spec: &ServiceSpec) -> bool {
     let image = spec.image.as_ref().map_or("", |image| &image.reference);
-    image.contains("redis") || image.contains("valkey") || mentions(spec, &["redis-server", "valkey-server"])
+    spec.fixed_port() == Some(REDIS_PORT)
+        || image.contains("redis")
+        || image.contains("valkey")
+        || mentions(spec, &["redis-server", "valkey-server"])
 }
 
 fn has_sentinel_name(name: &ServiceName) -> bool {
@@ -181,7 +186,7 @@ mod tests {
     fn only_sentinels_reach_a_server_that_rejoins() {
         let with = |sentinel: &str| {
             let services = [
-                ("a", "image = 'redis:7'"),
+                ("a", "run = ['./start'], port = 6379"),
                 ("b", "run = ['sh', '-c', 'exec valkey-server a.conf'], rejoin_time = '5s'"),
                 ("c", "image = 'postgres:17'"),
                 ("sentinel-client", "run = ['python', 'client.py', '--sentinel', 'watch'], port = false"),
