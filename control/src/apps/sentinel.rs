@@ -60,7 +60,7 @@ fn servers(
     services.iter().filter(move |service| has_data(service.1) && !is_sentinel(*service))
 }
 
-/// Those servers, if the app has a Sentinel.
+/// The Redis servers of an app that has a Sentinel.
 fn watched_servers(services: &BTreeMap<ServiceName, ServiceSpec>) -> Vec<ServiceName> {
     let has_sentinel = sentinels(services).next().is_some();
     servers(services).filter(|_| has_sentinel).map(|(name, _)| name.clone()).collect()
