@@ -147,15 +147,16 @@ fn is_portable(link: &Path, target: &Path, folder: &Path) -> bool {
         })
 }
 
-/// Adapts a bundle that was just unpacked into `folder`. It writes only below that, whatever the bundle says.
-pub fn relocate(folder: &Path) -> Result<(), RelocationError> {
+/// Adapts a bundle that was just unpacked into `folder`, which the program will see at `path_in_use`. It writes only below
+/// `folder`, whatever the bundle says.
+pub fn relocate(folder: &Path, path_in_use: &Path) -> Result<(), RelocationError> {
     let failed = |path: &str, source| RelocationError::Io { path: path.to_owned(), source };
     let root = rustix::fs::open(folder, FOLDER, Mode::empty()).map_err(|error| failed(".", error.into()))?;
     let relocation = take(root.as_fd()).map_err(|source| failed(FILE, source))?;
     if let Some(missing) = relocation.interpreters.iter().find(|program| !Path::new(program).exists()) {
         return Err(RelocationError::Interpreter(missing.clone()));
     }
-    let (old, new) = (relocation.root.as_str(), folder.to_string_lossy());
+    let (old, new) = (relocation.root.as_str(), path_in_use.to_string_lossy());
     let mut growth_left = GROWTH_BYTES_MAX;
     for path in &relocation.files {
         let rewritten = open_file(root.as_fd(), path, OFlags::RDWR)
@@ -170,7 +171,7 @@ pub fn relocate(folder: &Path) -> Result<(), RelocationError> {
     }
     for (path, target) in &relocation.links {
         let target =
-            Path::new(target).strip_prefix(old).map_or_else(|_| target.into(), |rest| folder.join(rest));
+            Path::new(target).strip_prefix(old).map_or_else(|_| target.into(), |rest| path_in_use.join(rest));
         let made = open_above(root.as_fd(), path)
             .and_then(|(above, name)| Ok(symlinkat(&target, above.as_ref().unwrap_or(&root), name)?));
         made.map_err(|source| failed(path, source))?;
@@ -263,7 +264,7 @@ mod tests {
         }
         let moved = |name: &str| {
             unpack(&packed.list, &store, &top, name).unwrap();
-            relocate(&top.join(name)).map(|()| top.join(name))
+            relocate(&top.join(name), &top.join(name)).map(|()| top.join(name))
         };
         let (plain, spaced) = (moved("a").unwrap(), moved("b c").unwrap());
         let text = |path| fs::read_to_string(path).unwrap();
@@ -288,7 +289,7 @@ mod tests {
             let text =
                 format!(r#"{{"root":"/old","files":[{files}],"links":{{{links}}},"interpreters":[]}}"#);
             fs::write(folder.join(FILE), text).unwrap();
-            assert!(relocate(&folder).is_err(), "{files}{links}");
+            assert!(relocate(&folder, &folder).is_err(), "{files}{links}");
         }
         assert_eq!(fs::read(&outside).unwrap(), b"/old");
         assert_eq!(fs::read_dir(top.path()).unwrap().count(), 2);

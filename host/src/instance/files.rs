@@ -422,7 +422,9 @@ async fn unpack_files(
         None => error,
     })?;
     if spec.built.is_some() && record.build.is_none() && spec.image.is_none() {
-        let relocated = tokio::task::spawn_blocking(move || atoll_bundle::relocate(&root.join(FILES))).await;
+        let folder = root.join(FILES);
+        let home = context.runtime.sandboxes.stable_working_dir(spec).unwrap_or_else(|| folder.clone());
+        let relocated = tokio::task::spawn_blocking(move || atoll_bundle::relocate(&folder, &home)).await;
         relocated.map_err(|cause| cause.to_string())?.map_err(|error| error.to_string())?;
     }
     Ok(warning)
