@@ -36,16 +36,20 @@ fn has_sentinel_name(name: &ServiceName) -> bool {
 /// `redis-sentinel` is a common name of a host too, but only the program is followed by a file.
 fn is_sentinel((name, spec): (&ServiceName, &ServiceSpec)) -> bool {
     let words = Vec::from_iter(command_line(spec).flat_map(|argument| argument.split_whitespace()));
-    let starts_it = |pair: &[&str]| {
-        let has_file = pair[1].contains(".conf");
-        match pair[0].rsplit('/').next() {
-            Some("redis-sentinel" | "valkey-sentinel") => has_file,
-            _ => runs_redis(spec) && pair[0].contains(".conf") && pair[1].starts_with("--sentinel"),
-        }
+    let is_program = |pair: &[&str]| {
+        matches!(pair[0].rsplit('/').next(), Some("redis-sentinel" | "valkey-sentinel"))
+            && pair[1].contains(".conf")
     };
+    // Redis takes its file first, and any options after that.
+    let has_option = runs_redis(spec)
+        && (words.iter().skip_while(|word| !word.contains(".conf")))
+            .take_while(|word| !["&&", ";", "&"].contains(word))
+            .any(|word| word.starts_with("--sentinel"));
     let listens = spec.fixed_port() == Some(SENTINEL_PORT)
         || (has_sentinel_name(name) && spec.protocol == Protocol::Tcp && runs_redis(spec));
-    words.windows(2).any(starts_it) || (listens && !mentions(spec, &["redis-cli", "valkey-cli"]))
+    words.windows(2).any(is_program)
+        || has_option
+        || (listens && !mentions(spec, &["redis-cli", "valkey-cli"]))
 }
 
 fn sentinels(services: &BTreeMap<ServiceName, ServiceSpec>) -> impl Iterator<Item = &ServiceName> {
@@ -216,6 +220,7 @@ mod tests {
         for (name, keys, expected) in [
             ("s", "run = ['sh', '-c', 'cp /a/s.conf .; exec redis-sentinel s.conf']", true),
             ("s", "image = 'redis:8', args = ['/data/s.conf', '--sentinel']", true),
+            ("s", "run = ['redis-server', 's.conf', '--port', '5000', '--sentinel']", true),
             ("s", "run = ['./start'], port = 26379", true),
             ("sentinel-2", "image = 'redis:8', args = ['./start'], port = 5000, protocol = 'tcp'", true),
             ("app-sentinel", "run = ['python3', 'app.py'], protocol = 'tcp'", false),
