@@ -62,6 +62,7 @@ mod quotas;
 mod regions;
 mod release;
 mod remote;
+mod remote_command;
 mod remote_database;
 mod restart;
 mod retained_data;

@@ -35,7 +35,7 @@ pub(crate) fn detect(
         ContainerEngine::Missing => program.note(format!(
             "warning: {name} needs a container engine, and a host has none: install podman or Docker there"
         )),
-        ContainerEngine::Present | ContainerEngine::Unknown => program,
+        ContainerEngine::Present | ContainerEngine::Required | ContainerEngine::Unknown => program,
     }
 }
 

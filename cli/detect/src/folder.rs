@@ -1,5 +1,10 @@
 //! The files that detection reads.
 
+use std::collections::VecDeque;
+
+/// Maximum entries of a search. Settings are near the top, which comes first.
+const ENTRIES_MAX: usize = 2_000;
+
 /// A repository's files. Paths are relative to its root, which is the empty path.
 pub trait Repository {
     /// The text of a file; `None` if it is missing, too long or no text.
@@ -69,6 +74,21 @@ impl<'r> Folder<'r> {
         names.retain(|name| !name.starts_with('.'));
         names.sort();
         names
+    }
+
+    /// The relative paths of the files and folders below it, top first, without the content of the `skipped` folders. A
+    /// name without a dot is taken for a folder's.
+    pub(crate) fn paths(&self, skipped: &[&str]) -> Vec<String> {
+        let (mut folders, mut paths) = (VecDeque::from([String::new()]), Vec::new());
+        while let Some(folder) = folders.pop_front().filter(|_| paths.len() < ENTRIES_MAX) {
+            for name in self.below(&folder).names().into_iter().take(ENTRIES_MAX - paths.len()) {
+                let path = join(&folder, &name);
+                folders
+                    .extend((!name.contains('.') && !skipped.contains(&name.as_str())).then(|| path.clone()));
+                paths.push(path);
+            }
+        }
+        paths
     }
 }
 

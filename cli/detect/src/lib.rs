@@ -10,6 +10,7 @@ mod dockerfile;
 mod folder;
 mod go;
 mod java;
+mod local_data;
 mod node;
 mod php;
 mod port;
@@ -20,6 +21,7 @@ mod python;
 mod ruby;
 mod rust;
 mod schema;
+mod setup_script;
 mod site;
 mod sources;
 mod variables;
@@ -33,6 +35,7 @@ pub use folder::Repository;
 pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
 pub use project::{Project, Service};
 pub use schema::Schema;
+pub use setup_script::SetupScript;
 pub use warnings::warnings;
 
 use folder::Folder;
@@ -90,6 +93,8 @@ const PROGRAMS_MAX: usize = 16;
 pub enum ContainerEngine {
     /// Every host of the region has one.
     Present,
+    /// The user has asked for a Dockerfile.
+    Required,
     /// A host of the region has none.
     Missing,
     /// No platform has said it. A Dockerfile is used, but none is generated.
@@ -139,9 +144,17 @@ fn of_language(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> 
     let program = found.into_iter().next().unwrap_or_else(|| Program::new("a program"));
     // The sandbox builds a site without pulling an image.
     let has_instances = program.site.is_none() || procfile.has_processes();
-    let program =
-        if engine == ContainerEngine::Present && has_instances { program.in_container() } else { program };
-    Some(procfile.applied_to(program)).filter(Program::starts)
+    let has_container = has_instances
+        && match engine {
+            ContainerEngine::Present => !program.needs_file_volume(),
+            ContainerEngine::Required => true,
+            ContainerEngine::Missing | ContainerEngine::Unknown => false,
+        };
+    let mut program = procfile.applied_to(if has_container { program.in_container() } else { program });
+    program.starts().then_some(())?;
+    program.setup_script = setup_script::detect(folder, &program);
+    local_data::add(folder, &mut program);
+    Some(program)
 }
 
 fn services_below(root: &Folder<'_>, engine: ContainerEngine) -> Vec<Service> {

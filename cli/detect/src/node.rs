@@ -7,6 +7,7 @@ mod start;
 use crate::folder::Folder;
 use crate::port;
 use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Site, Sqlite, owned};
+use crate::sources::Sources;
 pub(crate) use assets::{with_assets, with_assets_first};
 use atoll_import::literal;
 use package::Package;
@@ -196,6 +197,12 @@ fn angular_output(folder: &Folder<'_>) -> Option<String> {
     Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
 }
 
+/// The package's program that runs a file of TypeScript.
+pub(crate) fn typescript_runner(folder: &Folder<'_>) -> Option<&'static str> {
+    let package = Package::read(folder)?;
+    ["tsx", "ts-node"].into_iter().find(|name| package.uses(name))
+}
+
 /// The build alone, for the commands of a Procfile.
 pub(crate) fn dependencies(folder: &Folder<'_>) -> Option<Program> {
     Some(with_services(folder, &Package::read(folder)?, Program::new("Node")))
@@ -225,16 +232,19 @@ fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Progra
         let command = script.map(|script| owned(&["npm", "run", script]));
         program.release_command = command.or_else(|| tool.map(|(.., run)| owned(run))).unwrap_or_default();
     }
-    if package.needs(&["mongoose", "mongodb"]) {
+    let started = start::started_folder(package).and_then(|path| Package::read(&folder.below(path)));
+    let server = started.as_ref().unwrap_or(package);
+    if server.needs(&["mongoose", "mongodb"]) {
         program = program.note(MONGODB_NOTE);
     }
-    if package.uses("sqlite3") || package.uses("better-sqlite3") {
+    let has_sqlite = ["sqlite3", "better-sqlite3", "sql.js"].iter().any(|name| server.uses(name));
+    if has_sqlite || Sources::read(folder).contain("node:sqlite") {
         program.sqlite = Some(Sqlite::InInstance);
     }
     if package.needs(&["playwright", "puppeteer"]) {
         program = program.note(BROWSER_NOTE);
     }
-    package.built(program.drivers(DRIVERS, |name| package.uses(name)))
+    package.built(program.drivers(DRIVERS, |name| package.uses(name) || server.uses(name)))
 }
 
 /// The configuration file of a tool, such as `vite.config.ts`.

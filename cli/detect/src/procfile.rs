@@ -88,10 +88,9 @@ impl Procfile {
             let mut program = Program {
                 what: format!("the process `{name}`"),
                 run: command.run.clone(),
-                release_command: Vec::new(),
                 notes: Vec::new(),
                 is_worker: true,
-                ..main.clone()
+                ..main.clone().without_data()
             };
             program.env.extend(command.env.iter().cloned());
             Service { name: name.clone(), public: false, program }

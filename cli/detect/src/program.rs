@@ -1,6 +1,7 @@
 //! What a provider finds out about a program.
 
 use crate::folder::join;
+use crate::setup_script::SetupScript;
 use atoll_import::{PROGRAM_FILES, in_folder, literal};
 use atoll_manifest::Build;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,9 @@ pub(crate) const BROWSER_NOTE: &str =
 
 pub(crate) const MONGODB_NOTE: &str = "next: the app has a driver for MongoDB, which `atoll add` does not provide: add a \
     service with its image and a volume, or set the URL of a hosted one with `atoll env set`";
+
+/// The volume for a SQLite database among a program's files.
+pub(crate) const DATABASE_VOLUME: &str = "database";
 
 const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
 
@@ -40,6 +44,8 @@ pub struct Program {
     pub databases: BTreeSet<Database>,
     /// `release_command` of the manifest.
     pub release_command: Vec<String>,
+    /// What creates its tables, if it has no migrations.
+    pub setup_script: Option<SetupScript>,
     /// What the user should know.
     pub notes: Vec<String>,
     /// Files that it needs in the repository.
@@ -49,8 +55,12 @@ pub struct Program {
     pub(crate) is_worker: bool,
     /// Set if it uses SQLite unless it is given another database.
     pub(crate) sqlite: Option<Sqlite>,
+    /// The SQLite database among its deployed files.
+    pub(crate) sqlite_file: Option<String>,
     /// Whether its service has the volume `data`.
-    pub has_volume: bool,
+    pub(crate) has_volume: bool,
+    /// The names of its other volumes, and their paths among its files.
+    pub(crate) volume_paths: BTreeMap<&'static str, String>,
     /// The runtime's name and version, and the image that has it.
     pub(crate) runtime: Option<Runtime>,
     /// Steps that add to the runtime's image what a host is expected to have.
@@ -190,6 +200,48 @@ impl Program {
         !self.run.is_empty() || self.site.is_some()
     }
 
+    pub(crate) fn has_sql_server(&self) -> bool {
+        self.databases.iter().any(|database| *database != Database::Redis)
+    }
+
+    /// Whether it writes a SQLite database among its files, at a path that only its host can find.
+    pub(crate) fn has_unknown_sqlite_file(&self) -> bool {
+        self.uses_own_sqlite() && self.sqlite_file.is_none() && !self.is_worker
+    }
+
+    /// Whether its SQLite database is in a volume, and starts empty.
+    #[must_use]
+    pub fn has_new_sqlite_volume(&self) -> bool {
+        self.sqlite == Some(Sqlite::InVolume) && !self.has_sql_server()
+    }
+
+    /// Whether its SQLite database is in a volume, and starts with the deployed file.
+    #[must_use]
+    pub fn deploys_sqlite_file(&self) -> bool {
+        self.volume_paths.contains_key(DATABASE_VOLUME)
+    }
+
+    fn uses_own_sqlite(&self) -> bool {
+        self.sqlite == Some(Sqlite::InInstance) && !self.has_sql_server()
+    }
+
+    /// Whether it should run in the sandbox, where a single file can be a volume. The platform provides these runtimes
+    /// with all that their usual packages need.
+    pub(crate) fn needs_file_volume(&self) -> bool {
+        self.uses_own_sqlite()
+            && self.runtime.as_ref().is_some_and(|runtime| ["python", "node"].contains(&runtime.name))
+    }
+
+    pub(crate) fn has_generated_settings(&self) -> bool {
+        self.env.contains_key("DJANGO_SETTINGS_MODULE")
+    }
+
+    /// The same program, without what only one service may have.
+    pub(crate) fn without_data(self) -> Self {
+        let (release_command, volume_paths) = (Vec::new(), BTreeMap::new());
+        Self { release_command, setup_script: None, has_volume: false, volume_paths, ..self }
+    }
+
     /// The same program, built and run in its runtime's image.
     pub(crate) fn in_container(mut self) -> Self {
         let Some(image) = self.runtime.as_ref().map(|runtime| runtime.image.clone()) else { return self };
@@ -222,6 +274,12 @@ impl Program {
         }
         for command in [&mut self.run, &mut self.release_command].into_iter().filter(|run| !run.is_empty()) {
             *command = in_folder(command, folder);
+        }
+        for path in self.volume_paths.values_mut().chain(&mut self.sqlite_file) {
+            *path = join(folder, path);
+        }
+        if let Some(script) = &mut self.setup_script {
+            script.command.insert_str(0, &format!("cd ./{} && ", quoted(folder)));
         }
         if let Some(site) = &mut self.site {
             site.folder = join(folder, &site.folder);

@@ -1,7 +1,8 @@
 //! The services of a repository, and the choices that are made after detection.
 
 use crate::folder::join;
-use crate::program::{Database, GeneratedFile, Program, Sqlite};
+use crate::program::{DATABASE_VOLUME, Database, GeneratedFile, Program, Sqlite, quoted};
+use crate::setup_script::SetupScript;
 use atoll_import::shell_line;
 use atoll_manifest::Build;
 use std::collections::BTreeSet;
@@ -27,6 +28,30 @@ pub struct Service {
     pub public: bool,
     /// What it runs.
     pub program: Program,
+}
+
+impl Service {
+    /// The warning for a setup script that has not run.
+    #[must_use]
+    pub fn setup_warning(&self) -> Option<String> {
+        let SetupScript { path, command, .. } = self.program.setup_script.as_ref()?;
+        Some(format!(
+            "warning: {path} creates the app's tables, and is not run. It may drop existing ones; for an empty database, run \
+             `atoll exec {} -- sh -c {}`",
+            self.name,
+            quoted(command)
+        ))
+    }
+
+    /// The warning for a service of [`Project::with_unknown_sqlite_file`].
+    #[must_use]
+    pub fn sqlite_warning(&self) -> String {
+        format!(
+            "warning: what `{}` writes to SQLite is lost when an instance is replaced: use `atoll add postgres`, or keep the \
+             file with `atoll volumes add FILE`",
+            self.name
+        )
+    }
 }
 
 impl Project {
@@ -60,9 +85,12 @@ impl Project {
     /// start, because a release command has other files than the instances.
     pub fn use_databases(&mut self, added: &BTreeSet<Database>) {
         for Service { name, program, .. } in &mut self.services {
-            let has_driver = program.databases.iter().any(|database| *database != Database::Redis);
+            let has_driver = program.has_sql_server();
             program.databases.retain(|database| added.contains(database));
-            if program.databases.iter().any(|database| *database != Database::Redis) {
+            let needs_tables =
+                program.has_sql_server() || (program.sqlite.is_some() && program.sqlite_file.is_none());
+            program.setup_script.take_if(|_| !needs_tables);
+            if program.has_sql_server() {
                 if program.sqlite == Some(Sqlite::InInstance) && !program.is_worker {
                     program.notes.push(format!(
                         "warning: `{name}` can use SQLite too, whose data is lost with an instance: check that it reads DATABASE_URL"
@@ -81,6 +109,11 @@ impl Project {
                 None => {}
             }
         }
+    }
+
+    /// The services whose SQLite database has no volume, once [`Self::use_databases`] has run.
+    pub fn with_unknown_sqlite_file(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter().filter(|service| service.program.has_unknown_sqlite_file())
     }
 
     /// Replaces the commands of each build by a Dockerfile among the generated files. Returns whether there was any.
@@ -115,15 +148,23 @@ fn use_sqlite(name: &str, program: &mut Program, sqlite: Sqlite) {
         let line = format!("{} && {exec}{}", shell_line(&migration), shell_line(&program.run));
         program.run = vec!["sh".to_owned(), "-c".to_owned(), line];
     }
-    program.has_volume = sqlite == Sqlite::InVolume;
-    program.notes.push(match sqlite {
-        Sqlite::InVolume => format!(
-            "note: `{name}` gets a new SQLite database in a volume, and migrates it when it starts; for more than one \
-             instance, use `atoll add postgres`"
-        ),
-        Sqlite::InInstance => format!(
-            "warning: what `{name}` writes to SQLite is lost when an instance is replaced: use `atoll add postgres`, or \
-             keep the file with `atoll volumes add FILE`"
-        ),
-    });
+    let has_image = program.build.as_ref().is_some_and(|build| build.image.is_some());
+    program.sqlite_file.take_if(|_| has_image);
+    match (sqlite, &program.sqlite_file) {
+        (Sqlite::InVolume, _) => {
+            program.has_volume = true;
+            program.notes.push(format!(
+                "note: `{name}` gets a new SQLite database in a volume, and migrates it when it starts; for more than one \
+                 instance, use `atoll add postgres`"
+            ));
+        }
+        (Sqlite::InInstance, Some(path)) => {
+            program.notes.push(format!(
+                "note: a volume keeps the database of `{name}`. It starts with the data in {path}, its accounts too; later \
+                 deploys of that file have no effect"
+            ));
+            program.volume_paths.insert(DATABASE_VOLUME, path.clone());
+        }
+        (Sqlite::InInstance, None) => {}
+    }
 }

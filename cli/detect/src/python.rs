@@ -1,13 +1,14 @@
 //! Python: Django, FastAPI, Flask, Streamlit or a plain program.
 
 mod django;
+mod imports;
 mod packages;
 mod pins;
 
 use crate::folder::Folder;
 use crate::port;
-use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Sqlite, owned};
-use crate::sources::Sources;
+use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, RequiredVariable, Sqlite, owned};
+use crate::sources::{self, Sources};
 use crate::version::{self, Releases};
 use atoll_import::literal;
 use atoll_model::runtime::Runtime;
@@ -81,8 +82,24 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     if !packages.are_listed() && folder.has("package.json") {
         return None;
     }
-    let program = django::detect(folder, &mut packages).or_else(|| program(folder, &mut packages));
+    let sources = Sources::read(folder);
+    let imported = if packages.are_listed() { Vec::new() } else { imports::packages(&sources) };
+    imported.iter().for_each(|name| packages.require(name));
+    let program = django::detect(folder, &sources, &mut packages).or_else(|| program(folder, &mut packages));
     let mut program = program.or_else(|| packages.are_listed().then(|| Program::new("Python")))?;
+    if !imported.is_empty() {
+        program = program.note(
+            "note: the project lists no packages, so the build installs the newest of those that it is known to import: \
+             check `install` in atoll.toml",
+        );
+    }
+    // A committed file may have their values.
+    let fields = sources.files().flat_map(|(_, code)| sources::settings_fields(code));
+    for (name, _) in fields.filter(|(_, is_required)| *is_required && !folder.uploads(".env")) {
+        let variable =
+            RequiredVariable { name, source: "the app's settings class", description: String::new() };
+        program.required_variables.push(variable);
+    }
     let procfile = folder.read("Procfile").unwrap_or_default();
     for server in ["gunicorn", "uvicorn"] {
         if procfile.split_whitespace().any(|word| word == server) && packages.are_listed() {
@@ -117,7 +134,12 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let variant = if libraries.is_empty() { "-slim" } else { "" };
     let program = program.runtime("python", &version.required, format!("python:{}{variant}", version.tag));
     let program = crate::node::with_assets_first(folder, program);
-    Some(program.variable("PYTHONUNBUFFERED", "1").drivers(DRIVERS, |name| packages.has(name)))
+    let mut program = program.variable("PYTHONUNBUFFERED", "1").drivers(DRIVERS, |name| packages.has(name));
+    // Beside a server, the other modules often have SQLite only for tools.
+    if program.sqlite.is_none() && !program.has_sql_server() && !program.has_generated_settings() {
+        program.sqlite = sources.files().find_map(|(_, code)| sqlite_of(code));
+    }
+    Some(program)
 }
 
 fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
@@ -158,8 +180,10 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
         program = program.variable("FLASK_APP", &entry.name());
     } else if packages.has("alembic") && folder.has("alembic.ini") {
         program.release_command = owned(&["alembic", "upgrade", "head"]);
+    } else if let Some(script) = entry.main_script().filter(|_| framework == Framework::Flask) {
+        program.release_command = owned(&["python3", "-c", &literal(&script)]);
     } else if packages.has("flask-sqlalchemy") && framework == Framework::Flask {
-        // Such apps create their tables under `__main__` or by hand. Existing tables stay as they are.
+        // Such apps create their tables by hand. Existing tables stay as they are.
         let script = format!(
             "import importlib; app = importlib.import_module({:?}).{name}; app.app_context().push(); \
              ext = app.extensions.get(\"sqlalchemy\"); ext and getattr(ext, \"db\", ext).create_all()",
@@ -285,6 +309,22 @@ impl Module {
         (is_script && names.any(|name| has(&root.below(above), name) && !has(root, name))).then_some(above)
     }
 
+    /// A script that does what the module does before it starts Flask's development server, if that creates tables.
+    /// gunicorn only imports the module.
+    fn main_script(&self) -> Option<String> {
+        let (_, block) = self.code.rsplit_once("\nif __name__")?;
+        let (steps, _) = block.split_once("app.run(")?;
+        let creates_tables = ["init_db", "initialize_", "create_table", "create_db", "setup_d", "init_data"];
+        let steps = steps.to_lowercase();
+        (creates_tables.iter().any(|call| steps.contains(call)) && !steps.contains("drop")).then(|| {
+            format!(
+                "import flask, os, runpy; flask.Flask.run = lambda *a, **k: os._exit(0); \
+                 runpy.run_module({:?}, run_name=\"__main__\", alter_sys=True)",
+                self.name()
+            )
+        })
+    }
+
     fn name(&self) -> String {
         self.path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
     }
@@ -328,6 +368,25 @@ mod tests {
                 &[r#"["gunicorn", "app:app""#, "-r requirements.txt gunicorn\n"],
             ),
             (&[FLASK], &["pip install flask gunicorn"]),
+            (&[FLASK, ("store/db.py", "import sqlite3")], &["to SQLite is lost"]),
+            (
+                &[("app.py", "app = Flask('a')\nif __name__ == '__main__':\n    init_db()\n    app.run()")],
+                &["runpy.run_module"],
+            ),
+            (
+                &[(
+                    "app.py",
+                    "app = Flask('a')\nif __name__ == '__main__':\n    drop(); init_db()\n    app.run()",
+                )],
+                &["!runpy"],
+            ),
+            (
+                &[(
+                    "main.py",
+                    "class S(BaseSettings):\n    a: str\n    b: str = ''\n    secret_key: str\napp = FastAPI()",
+                )],
+                &["requires A\n", "!requires B", "!requires SECRET_KEY"],
+            ),
             (
                 &[FLASK, ("requirements.txt", "psycopg2==2.9.3")],
                 &[r#"["c-compiler", "pkg-config", "libpq"]"#, "LD_LIBRARY_PATH"],

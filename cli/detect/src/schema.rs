@@ -1,11 +1,9 @@
 //! Finds the SQL files that create the tables of an app without migrations.
 
-use crate::folder::{Folder, Repository, join};
+use crate::folder::{Folder, Repository};
 use crate::sources::Sources;
-use std::collections::VecDeque;
+use std::path::Path;
 
-/// Maximum entries that are looked at.
-const ENTRIES_MAX: usize = 2_000;
 const SKIPPED: &[&str] =
     &["node_modules", "vendor", "venv", "target", "examples", "test", "tests", "__tests__", "e2e"];
 /// A tool that keeps track of its migrations fails on a table that exists already.
@@ -57,8 +55,7 @@ impl Schema {
     /// Whether it may create accounts, whose passwords every reader of the repository knows.
     #[must_use]
     pub fn has_accounts(&self) -> bool {
-        let sql = self.sql.to_ascii_lowercase();
-        sql.contains("password") && (sql.contains("insert into") || sql.contains("from stdin"))
+        crate::setup_script::has_accounts(&self.sql)
     }
 }
 
@@ -74,21 +71,21 @@ pub(crate) fn initial_scripts(root: &Folder<'_>) -> Option<String> {
 fn sql_files(root: &Folder<'_>) -> Option<Vec<(String, String)>> {
     let ignored = root.read(".gitignore").unwrap_or_default();
     // A pattern for all SQL files hides the folders too, where nothing else is looked for.
-    let is_ignored = |path: &str, name: &str| {
-        ignored.lines().any(|line| [path, name, "*.sql"].contains(&line.trim().trim_matches('/')))
+    let is_ignored = |path: &Path| {
+        let names = [path.as_os_str(), path.file_name().unwrap_or_default(), "*.sql".as_ref()];
+        ignored.lines().any(|line| names.contains(&line.trim().trim_matches('/').as_ref()))
     };
-    let (mut folders, mut files, mut left) = (VecDeque::from([root.clone()]), Vec::new(), ENTRIES_MAX);
-    while let Some(folder) = folders.pop_front().filter(|_| left > 0) {
-        for name in folder.names().into_iter().take(left) {
-            left -= 1;
-            let path = join(folder.path(), &name);
-            match name.rsplit_once('.') {
-                None if MIGRATION_FOLDERS.contains(&name.as_str()) => return None,
-                _ if is_ignored(&path, &name) => {}
-                None if !SKIPPED.contains(&name.as_str()) => folders.push_back(folder.below(&name)),
-                Some((_, "sql")) => files.extend(folder.read(&name).map(|text| (path, text))),
-                _ => {}
-            }
+    let mut files = Vec::new();
+    for path in root.paths(SKIPPED) {
+        let places = Vec::from_iter(Path::new(&path).ancestors().filter(|place| *place != ""));
+        if places.iter().skip(1).any(|folder| is_ignored(folder)) {
+            continue;
+        }
+        if MIGRATION_FOLDERS.iter().any(|name| Path::new(&path).ends_with(name)) {
+            return None;
+        }
+        if path.ends_with(".sql") && !is_ignored(path.as_ref()) {
+            files.extend(root.read(&path).map(|text| (path, text)));
         }
     }
     Some(files)

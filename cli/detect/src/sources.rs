@@ -1,7 +1,7 @@
 //! Reads a program's source files, for the names of the variables that it takes from its environment.
 
 use crate::folder::Folder;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 const EXTENSIONS: &[&str] =
     &["py", "js", "cjs", "mjs", "ts", "go", "rb", "php", "rs", "prisma", "yml", "properties"];
@@ -25,46 +25,43 @@ const SKIPPED: &[&str] = &[
     "spec",
     "e2e",
 ];
-/// Maximum entries that are looked at. Settings are near the top, which comes first.
-const ENTRIES_MAX: usize = 2_000;
 /// Larger files are generated.
 const FILE_BYTES_MAX: usize = 128 * 1024;
 /// Maximum length of the expression before a name that is looked at.
 const CALLEE_BYTES_MAX: usize = 48;
 
-/// The texts of a program's source files.
-pub(crate) struct Sources(Vec<String>);
+/// The paths and texts of a program's source files.
+pub(crate) struct Sources(Vec<(String, String)>);
 
 impl Sources {
     pub(crate) fn read(folder: &Folder<'_>) -> Self {
-        let (mut folders, mut texts, mut left) = (VecDeque::from([folder.clone()]), Vec::new(), ENTRIES_MAX);
-        while let Some(folder) = folders.pop_front().filter(|_| left > 0) {
-            for name in folder.names().into_iter().take(left) {
-                left -= 1;
-                match name.rsplit_once('.') {
-                    None if !SKIPPED.contains(&name.as_str()) => folders.push_back(folder.below(&name)),
-                    Some((stem, extension)) if EXTENSIONS.contains(&extension) && is_for_production(stem) => {
-                        texts.extend(folder.read(&name).filter(|text| text.len() <= FILE_BYTES_MAX));
-                    }
-                    _ => {}
-                }
-            }
-        }
-        Self(texts)
+        let is_source = |path: &String| {
+            let name = path.rsplit('/').next().and_then(|name| name.rsplit_once('.'));
+            name.is_some_and(|(stem, extension)| EXTENSIONS.contains(&extension) && is_for_production(stem))
+        };
+        let files = folder.paths(SKIPPED).into_iter().filter(is_source).filter_map(|path| {
+            let text = folder.read(&path).filter(|text| text.len() <= FILE_BYTES_MAX)?;
+            Some((path, text))
+        });
+        Self(files.collect())
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(path, code)| (path.as_str(), code.as_str()))
     }
 
     pub(crate) fn contain(&self, text: &str) -> bool {
-        self.0.iter().any(|code| code.contains(text))
+        self.files().any(|(_, code)| code.contains(text))
     }
 
     /// The names that follow a text.
     pub(crate) fn names_after<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
-        let rests = self.0.iter().flat_map(move |code| code.split(text).skip(1));
+        let rests = self.files().flat_map(move |(_, code)| code.split(text).skip(1));
         rests.filter_map(|rest| rest.split(|char| !is_word(char)).next().filter(|name| !name.is_empty()))
     }
 
     pub(crate) fn variables(&self) -> BTreeSet<String> {
-        self.0.iter().flat_map(|code| variables(code)).collect()
+        self.files().flat_map(|(_, code)| variables(code)).collect()
     }
 }
 
@@ -86,13 +83,23 @@ pub(crate) fn variables(code: &str) -> BTreeSet<String> {
         before.strip_suffix("= process.env")?.trim_end().strip_suffix('}')?.rsplit('{').next()
     });
     names.extend(lists.flat_map(constants).map(|(_, name)| name.to_owned()));
-    // Each field of Pydantic's settings is a variable.
-    for class in code.split("(BaseSettings):").skip(1) {
-        let body = class.lines().skip(1).take_while(|line| line.is_empty() || line.starts_with([' ', '\t']));
-        let fields = body.filter_map(|line| Some(line.split_once(':')?.0.trim()));
-        names.extend(fields.filter(|name| name.chars().all(is_word)).map(str::to_ascii_uppercase));
-    }
+    names.extend(settings_fields(code).map(|(name, _)| name));
     names
+}
+
+/// The variables that are fields of Pydantic's settings, and whether each lacks a default.
+pub(crate) fn settings_fields(code: &str) -> impl Iterator<Item = (String, bool)> {
+    let bodies = code.split("(BaseSettings):").skip(1).flat_map(|class| {
+        class.lines().skip(1).take_while(|line| line.is_empty() || line.starts_with([' ', '\t']))
+    });
+    let fields =
+        bodies.filter_map(|line| line.split_once(':')).filter(|(name, _)| name.trim().chars().all(is_word));
+    fields.map(|(name, rest)| {
+        // Deeper lines belong to a method or a docstring.
+        let is_field = name.len() - name.trim_start().len() <= 4 && !name.trim().is_empty();
+        let is_required = is_field && ["str", "int", "bool", "SecretStr"].contains(&rest.trim());
+        (name.trim().to_ascii_uppercase(), is_required)
+    })
 }
 
 fn is_word(char: char) -> bool {

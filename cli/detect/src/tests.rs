@@ -34,8 +34,13 @@ fn description(project: &Project) -> String {
         panic!("{errors:?}\n{text}");
     }
     text += &format!("{:?}", project.databases());
+    text.extend(project.with_unknown_sqlite_file().map(Service::sqlite_warning));
     for Service { program, .. } in &project.services {
         text += &program.notes.join("\n");
+        if let Some(script) = &program.setup_script {
+            let danger = if script.may_reach_other_database { " may reach another database" } else { "" };
+            text += &format!("setup: {}{danger}\n", script.command);
+        }
         text.extend(program.required_variables.iter().map(|one| format!("{one}\n")));
         text.extend(program.generated.iter().map(|file| format!("{}:\n{}", file.path, file.text)));
     }

@@ -53,7 +53,7 @@ impl Project {
         for table in services.filter(|table| !table.contains_key("image") && !table.contains_key("build")) {
             let mut program = program.clone();
             if is_used || table.get("port").and_then(Item::as_bool) == Some(false) {
-                (program.release_command, program.port, program.has_volume) = (Vec::new(), None, false);
+                program = Program { port: None, ..program.without_data() };
             }
             describe(table, &program);
             is_used = true;
@@ -83,8 +83,10 @@ fn describe(table: &mut Table, program: &Program) {
         "port",
         program.is_worker.then(|| value(false)).or_else(|| program.port.map(|port| value(i64::from(port)))),
     );
-    let volume = || value(Array::from_iter([InlineTable::from_iter([("name", "data")])]));
-    add("volume", program.has_volume.then(volume));
+    let at_path = |(name, path): (&&str, &String)| InlineTable::from_iter([("name", *name), ("path", path)]);
+    let data = program.has_volume.then(|| InlineTable::from_iter([("name", "data")]));
+    let volumes = Array::from_iter(data.into_iter().chain(program.volume_paths.iter().map(at_path)));
+    add("volume", (!volumes.is_empty()).then(|| value(volumes)));
     match &program.build {
         Some(own) => {
             add("build", Some(build(own)));

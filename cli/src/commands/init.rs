@@ -2,7 +2,7 @@
 
 mod draft;
 
-pub(super) use draft::{Draft, FILE, schema_warning};
+pub(super) use draft::{Draft, FILE, FirstDeploy, schema_warning};
 
 use crate::args::{Global, InitArgs};
 use crate::failure::Outcome;
@@ -27,7 +27,7 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
         ));
     }
     let required = draft.required_variables();
-    let summary = draft.save(&databases, global).await?;
+    let (summary, _) = draft.save(&databases, global).await?;
     for variable in required {
         out::note(&out::harmless(&format!(
             "next: {variable}; set it with `atoll env set {}`",

@@ -3,10 +3,12 @@
 mod first_request;
 mod open_port;
 mod schema;
+mod setup_script;
+mod sqlite;
 mod unused_databases;
 mod variables;
 
-use super::init::{Draft, FILE, schema_warning};
+use super::init::{Draft, FILE, FirstDeploy};
 use super::support::agreed;
 use super::{api, api_to_change, deploy, env};
 use crate::api::Api;
@@ -14,8 +16,9 @@ use crate::args::{Database, DeployArgs, Global, LaunchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::Ready;
-use atoll_detect::{RequiredVariable, Schema};
+use atoll_detect::RequiredVariable;
 use atoll_model::AppName;
+use setup_script::PendingScript;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -28,10 +31,11 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
     }
     // What is written depends on the platform's hosts, so nothing is written without one.
     let _reachable: Ready = api(global)?.readiness().await?;
-    let (mut values, mut required, mut schema) = (variables::given(&args).await?, Vec::new(), None);
+    let (mut values, mut required, mut first) =
+        (variables::given(&args).await?, Vec::new(), FirstDeploy::default());
     let is_detected = !Path::new(FILE).exists();
     if is_detected {
-        (required, schema) = write_manifest(&args, global).await?;
+        (required, first) = write_manifest(&args, global).await?;
     } else if args.init.dockerfile || args.init.no_databases {
         return Err(Failure::usage(format!("{FILE} already exists, and these options are for a new one"))
             .fix("remove the file, or run `atoll deploy`"));
@@ -50,16 +54,44 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
         }
     }
     if asks && !agreed("deploy now?")? {
-        schema.iter().for_each(|schema| out::note(&schema_warning(schema)));
+        first.warnings().for_each(|text| out::note(&text));
         out::note("nothing was deployed; run `atoll deploy` when you are ready");
         return Ok(());
     }
     let args = DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() };
-    if let Some(schema) = schema {
-        Box::pin(schema::load(schema, &args, global)).await?;
-    }
-    deploy_and_check(&args, is_detected, None, global).await?;
+    Box::pin(deploy_new_app(first, &args, is_detected, global)).await?;
     note_unused_databases(global).await
+}
+
+async fn deploy_new_app(
+    mut first: FirstDeploy,
+    args: &DeployArgs,
+    is_detected: bool,
+    global: &Global,
+) -> Outcome {
+    let result = async {
+        if let Some(schema) = first.schema.take() {
+            schema::load(schema, args, global).await?;
+        }
+        let script = match &first.with_script {
+            Some(service) => PendingScript::prepare(service, args, global).await?,
+            None => None,
+        };
+        first.with_script.take_if(|_| script.is_none());
+        deploy_until_port_fits(args, is_detected, global).await?;
+        if let Some(script) = script {
+            script.run(global).await?;
+            first.with_script = None;
+        }
+        // Some apps create their database at the first request.
+        check(None, global).await?;
+        if sqlite::keep(&std::mem::take(&mut first.with_sqlite), args, global).await? {
+            check(None, global).await?;
+        }
+        Ok(())
+    };
+    // A repeated launch deploys the manifest as it is.
+    result.await.inspect_err(|_| first.warnings().for_each(|text| out::note(&text)))
 }
 
 /// Deploys, and checks that the app answers. With `zone`, only a URL in it is requested.
@@ -69,12 +101,21 @@ pub(super) async fn deploy_and_check(
     zone: Option<&str>,
     global: &Global,
 ) -> Outcome {
+    deploy_until_port_fits(args, is_detected, global).await?;
+    check(zone, global).await
+}
+
+async fn deploy_until_port_fits(args: &DeployArgs, is_detected: bool, global: &Global) -> Outcome {
     // Each round gives one more service a `port`.
     while let Err(failure) = deploy::run(args.clone(), global).await {
         if !(is_detected && open_port::adopt(Path::new(FILE), &failure)?) {
             return Err(failure);
         }
     }
+    Ok(())
+}
+
+async fn check(zone: Option<&str>, global: &Global) -> Outcome {
     first_request::check(&api(global)?, deploy::parse_manifest(Path::new(FILE))?.app.as_str(), zone).await
 }
 
@@ -93,11 +134,8 @@ pub(super) async fn note_missing_variables(
     variables::complete(&mut env::Variables::new(), &stored, required, false).await
 }
 
-/// Returns the variables that the app needs besides, and the schema for a new app's database.
-async fn write_manifest(
-    args: &LaunchArgs,
-    global: &Global,
-) -> Outcome<(Vec<RequiredVariable>, Option<Schema>)> {
+/// Returns the variables that the app needs besides, and the further steps for a new app.
+async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome<(Vec<RequiredVariable>, FirstDeploy)> {
     let mut draft = Draft::detect(&args.init, global).await?;
     draft.require_detected()?;
     let taken = draft.taken_name(&api(global)?).await?;
@@ -122,6 +160,6 @@ async fn write_manifest(
         }
     }
     let required = draft.required_variables();
-    let schema = draft.schema.take_if(|_| taken.is_none());
-    draft.save(&chosen, global).await.map(|_| (required, schema))
+    draft.is_launched = taken.is_none();
+    draft.save(&chosen, global).await.map(|(_, first)| (required, first))
 }

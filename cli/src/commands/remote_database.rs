@@ -2,23 +2,19 @@
 
 pub(super) mod scripts;
 
-use crate::api::{Api, FrameSender, encode};
+use crate::api::{Api, encode};
 use crate::args::{Database, Global};
+use crate::commands::remote_command::{self, Input, Output};
 use crate::commands::{api, service_selection, support};
 use crate::failure::{Failure, Outcome};
 use crate::out;
-use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, Target};
-use bytes::Bytes;
 use clap::ValueEnum;
 use scripts::{FLUSH_WAL, Scripts};
 use serde_json::Value;
 use std::fmt;
-use tokio::sync::mpsc;
 
 /// The label that says which database a service is.
 pub(super) const LABEL: &str = "database";
-/// How much of a script's standard error is kept, from its end.
-const MESSAGES_BYTES_MAX: usize = 4 << 10;
 
 /// A deployed database. It is displayed as `APP/SERVICE`.
 pub(super) struct RemoteDatabase {
@@ -31,9 +27,6 @@ pub(super) struct RemoteDatabase {
     pub(super) size_bytes: Option<u64>,
     instances_max: u64,
 }
-
-/// The input of a script. It ends when all senders are gone.
-pub(super) type Input = mpsc::Receiver<Bytes>;
 
 impl RemoteDatabase {
     pub(super) async fn find(of: &str, global: &Global) -> Outcome<Self> {
@@ -105,34 +98,13 @@ impl RemoteDatabase {
         (name, script): (&str, &str),
         arguments: &[&str],
         input: Option<Input>,
-        mut output: impl FnMut(&[u8]) -> Outcome,
+        mut output: impl FnMut(&[u8]) -> Outcome + Send,
     ) -> Outcome<Vec<String>> {
         let Scripts { login, functions, .. } = self.scripts();
         let arguments = arguments.iter().map(|&word| word.to_owned()).collect();
         let run = shell(&format!("{login}\nset -e\n{functions}\n{script}"), name, arguments);
-        let request = Request { instance: None, to: Target::Command { run, terminal: None }, dry_run: false };
-        let (sender, mut receiver) = self.api.open_stream(&self.app, &self.service, &request).await?.split();
-        let mut messages = Vec::new();
-        let receive = async {
-            loop {
-                match receiver.next().await? {
-                    Some(Frame::Data(Channel::Error, data)) => {
-                        messages.extend_from_slice(&data);
-                        messages.drain(..messages.len().saturating_sub(MESSAGES_BYTES_MAX));
-                    }
-                    Some(Frame::Data(_, data)) => output(&data)?,
-                    Some(Frame::Ended(exit)) => return Ok(exit),
-                    Some(Frame::Close(_) | Frame::WindowSize(_)) => {}
-                    None => return Err(Failure::failed("the database's host went away")),
-                }
-            }
-        };
-        let exit = tokio::select! {
-            exit = receive => exit,
-            never = send(sender, input) => match never {},
-        };
-        let exit = self.api.check_token_after(exit).await?;
-        let lines = Vec::from_iter(String::from_utf8_lossy(&messages).lines().map(out::harmless));
+        let (service, output) = ((self.app.as_str(), self.service.as_str()), Output::Writer(&mut output));
+        let (exit, lines) = remote_command::run(&self.api, service, run, input, output).await?;
         match (exit.status, exit.signal) {
             (0, 0) => Ok(lines),
             _ => Err(Failure::failed(format!("the {name} has failed")).details(lines)),
@@ -148,29 +120,6 @@ impl fmt::Display for RemoteDatabase {
 
 fn shell(script: &str, name: &str, arguments: Vec<String>) -> Vec<String> {
     ["sh", "-c", script, name].map(str::to_owned).into_iter().chain(arguments).collect()
-}
-
-/// Never returns: after a failure, the other direction finds out why.
-async fn send(mut sender: FrameSender, input: Option<Input>) -> ! {
-    let (mut input, mut is_open) = (input.unwrap_or_else(|| mpsc::channel(1).1), true);
-    let mut ping = tokio::time::interval(FrameSender::PING_EVERY);
-    let mut pending = Bytes::new();
-    loop {
-        let sent = match pending.len().min(DATA_BYTES_MAX) {
-            0 => tokio::select! {
-                data = input.recv(), if is_open => {
-                    is_open = data.is_some();
-                    pending = data.unwrap_or_default();
-                    if is_open { Ok(()) } else { sender.send(&Frame::Close(Channel::Input)).await }
-                }
-                _ = ping.tick() => sender.ping().await,
-            },
-            length => sender.send(&Frame::Data(Channel::Input, pending.split_to(length))).await,
-        };
-        if sent.is_err() {
-            std::future::pending::<!>().await;
-        }
-    }
 }
 
 /// Reads a specification as JSON, which may be of a newer version. Goes by the service's label, or else by the name of its image or program.

@@ -1,6 +1,6 @@
 //! `atoll volumes`
 
-mod add;
+pub(super) mod add;
 pub(super) mod moves;
 pub(super) mod progress;
 

@@ -73,6 +73,10 @@ impl<'r> Package<'r> {
             .filter_map(|(_, line)| line.as_str())
     }
 
+    pub(super) fn uploads(&self, file: &str) -> bool {
+        self.folder.uploads(file.trim_start_matches("./"))
+    }
+
     pub(super) fn main(&self) -> Option<&str> {
         self.json["main"].as_str().filter(|name| !name.is_empty())
     }
@@ -207,6 +211,8 @@ impl<'r> Package<'r> {
             }
             Some("yarn.lock") => (fetched("yarn", "yarn", "1"), "install --frozen-lockfile"),
             Some("bun.lock" | "bun.lockb") => (fetched("bun", "bun", "1"), "install --frozen-lockfile"),
+            // Versions of npm disagree on which optional packages a lock file must list. `install` keeps its versions too.
+            Some(lock) if self.mismatch(lock, "npm").is_none() => ("npm".to_owned(), "ci || npm install"),
             Some(_) => ("npm".to_owned(), "ci"),
             None => ("npm".to_owned(), "install"),
         }
@@ -244,7 +250,7 @@ mod tests {
             (&[app, express], &["\"npm install\"", "node = \">=18\"", "install_files = [\"package.json\"]"]),
             (
                 &[app, express, ("package-lock.json", "\"node_modules/express\""), (".nvmrc", "v20.1.0")],
-                &["\"npm ci\"", "node = \"20\"", "!warning"],
+                &["\"npm ci || npm install\"", "node = \"20\"", "!warning"],
             ),
             (
                 &[app, express, ("package-lock.json", "{}")],

@@ -84,9 +84,24 @@ pub(super) fn watching_script<'p>(package: &'p Package<'_>) -> Option<&'p str> {
         .filter(|line| matches!(words(line)[..], ["tsx", "watch", _]) && line.starts_with("tsx"))
 }
 
+/// The subfolder whose package the `start` script may run.
+pub(super) fn started_folder<'p>(package: &'p Package<'_>) -> Option<&'p str> {
+    let words = Vec::from_iter(package.script("start")?.split_whitespace());
+    let folder = words.windows(2).find_map(|pair| match pair {
+        ["--prefix" | "cd", folder] => Some(*folder),
+        ["node", file] => Some(file.trim_start_matches("./").split_once('/')?.0),
+        _ => None,
+    });
+    folder
+        .map(|folder| folder.trim_start_matches("./"))
+        .filter(|folder| folder.starts_with(char::is_alphanumeric))
+}
+
 /// Without npm in between, signals reach the program directly.
 pub(super) fn apply(package: &Package<'_>, line: &str, program: &mut Program) {
-    let command = command_of_line(line);
+    let mut command = command_of_line(line);
+    // Node does not start without that file, and the platform sets the variables.
+    command.run.retain(|word| word.strip_prefix("--env-file=").is_none_or(|file| package.uploads(file)));
     let words = Vec::from_iter(command.run.iter().map(String::as_str));
     // A watcher restarts the server when it writes a file, and stays after a crash.
     let unwatched = match words[..] {
@@ -141,6 +156,17 @@ mod tests {
                     ("server.js", ""),
                 ],
                 &[r#"["node", "server.js"]"#],
+            ),
+            (
+                &[package(r#"{"scripts":{"start":"node --env-file=.env --watch a.js"}}"#)],
+                &[r#"["node", "a.js"]"#],
+            ),
+            (
+                &[
+                    package(r#"{"scripts":{"start":"npm start --prefix api"}}"#),
+                    ("api/package.json", r#"{"dependencies":{"pg":"8"}}"#),
+                ],
+                &["Postgres"],
             ),
             (&[package(nested)], &["static = \"dist\""]),
             (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),

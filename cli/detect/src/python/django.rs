@@ -6,7 +6,7 @@ use super::{gunicorn, variables_ending};
 use crate::connection_part::ConnectionPart;
 use crate::folder::{Folder, join};
 use crate::program::{Database, GeneratedFile, Program, RequiredVariable, Sqlite, owned, quoted};
-use crate::sources;
+use crate::sources::{self, Sources};
 use atoll_import::literal;
 use atoll_model::variable::secret_of_variable;
 use std::collections::BTreeSet;
@@ -19,17 +19,20 @@ const DEVELOPMENT_APPS: &[(&str, &str)] = &[
     ("django_extensions", "django-extensions"),
 ];
 
+/// The apps and backends that keep uploads elsewhere.
+const OBJECT_STORES: &[&str] = &["cloudinary_storage", "storages.backends"];
+
 /// Finds the project in this folder, or in one below it whose packages are listed here.
-pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
+pub(super) fn detect(folder: &Folder<'_>, sources: &Sources, packages: &mut Packages) -> Option<Program> {
     let has_none =
         |name: &String| packages.has("django") && !Packages::read(&folder.below(name)).are_listed();
     let below = folder.names().into_iter().filter(|name| folder.has(&join(name, "manage.py"))).find(has_none);
     let path = below.filter(|_| !folder.has("manage.py")).unwrap_or_default();
-    project(&folder.below(&path), &path, packages)
+    project(&folder.below(&path), &path, sources, packages)
 }
 
 /// `path` leads to the folder from that of the build.
-fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<Program> {
+fn project(folder: &Folder<'_>, path: &str, sources: &Sources, packages: &mut Packages) -> Option<Program> {
     let manage = join(path, "manage.py");
     let of_manage = settings_module(&folder.read("manage.py")?)?;
     let beside_settings = of_manage.split('.').next().map(str::to_owned);
@@ -91,10 +94,11 @@ fn project(folder: &Folder<'_>, path: &str, packages: &mut Packages) -> Option<P
     }
     let text = include_str!("settings.py.in").replace("@settings@", &settings).replace("@secret@", secret);
     program.generated.push(GeneratedFile { path: join(path, &format!("{MODULE}.py")), text });
-    if code.contains("MEDIA_ROOT") {
+    let has_uploads = ["FileField(", "ImageField("].iter().any(|field| sources.contain(field));
+    if has_uploads && !OBJECT_STORES.iter().any(|name| code.contains(name)) {
+        program.has_volume = true;
         program = program.note(
-            "warning: uploads in MEDIA_ROOT are kept only if the service has the volume `data`, and without DEBUG, \
-             `static()` does not serve them: see the Django guide",
+            "warning: a volume keeps the app's uploads, but without DEBUG, `static()` does not serve them: see the Django guide",
         );
     }
     Some(program)
@@ -187,6 +191,16 @@ mod tests {
             (
                 &[manage, wsgi, plain, ("requirements.txt", "psycopg[binary]")],
                 &["release_command = [\"python\"", "!volume ="],
+            ),
+            (
+                &[
+                    manage,
+                    wsgi,
+                    plain,
+                    ("requirements.txt", "psycopg"),
+                    ("a/models.py", "models.ImageField()"),
+                ],
+                &["release_command = [\"python\"", "volume = [{ name = \"data\" }]"],
             ),
             (
                 &[manage, wsgi, plain, ("Procfile", "web: ./manage.py migrate; gunicorn a")],

@@ -9,8 +9,17 @@ use toml::{Table, Value};
 /// The installers get an environment of their own, so that they are not in the result.
 const TOOLS: &str = "\"$tools\"";
 
-const REQUIREMENTS: &[&str] =
-    &["requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt"];
+const REQUIREMENTS: &[&str] = &[
+    "requirements.txt",
+    "requirements/production.txt",
+    "requirements/prod.txt",
+    "requirements/base.txt",
+    // Windows finds the first of these under the right name, and the others are frequent slips.
+    "Requirements.txt",
+    "requirement.txt",
+    "requirments.txt",
+    "req.txt",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Installer {
@@ -32,6 +41,8 @@ pub(super) struct Packages {
     /// What the app needs in production, and the repository does not list.
     added: Vec<&'static str>,
     python: Option<String>,
+    /// Whether no requirement names a version of bcrypt.
+    allows_older_bcrypt: bool,
     pub(super) pins: Pins,
 }
 
@@ -79,7 +90,10 @@ impl Packages {
             at(&pipfile, "requires.python_version"),
         ];
         let python = python.iter().flatten().find_map(Value::as_str).map(str::to_owned);
-        Self { installer, files, names, added, python, pins }
+        let allows_older_bcrypt = !lines
+            .iter()
+            .any(|line| name_of(line) == "bcrypt" && line.contains(|char: char| char.is_ascii_digit()));
+        Self { installer, files, names, added, python, allows_older_bcrypt, pins }
     }
 
     pub(super) const fn are_listed(&self) -> bool {
@@ -106,7 +120,10 @@ impl Packages {
         if !self.are_listed() && self.added.is_empty() {
             return;
         }
-        let added: String = self.added.iter().map(|name| format!(" {}", quoted(name))).collect();
+        // passlib's last release fails its own test of bcrypt 5, at the first login.
+        let is_pip = matches!(self.installer, None | Some(Installer::Pip(_) | Installer::Project));
+        let bound = (is_pip && self.has("passlib") && self.allows_older_bcrypt).then_some(&"bcrypt<5");
+        let added: String = self.added.iter().chain(bound).map(|name| format!(" {}", quoted(name))).collect();
         let (venv, pip) = ("python3 -m venv .venv".to_owned(), ".venv/bin/pip install");
         let tool = |name: &str| {
             format!("tools=$(mktemp -d)\npython3 -m venv {TOOLS}\n{TOOLS}/bin/pip install --quiet {name}")
@@ -224,6 +241,8 @@ mod tests {
                 &[app, ("requirements.txt", "Pillow==9.1.0"), (".python-version", "3.9")],
                 &["\"3.9\"", "!pinned"],
             ),
+            (&[app, ("requirements.txt", "passlib[bcrypt]")], &["'bcrypt<5'"]),
+            (&[app, ("requirements.txt", "passlib\nbcrypt==5.0.0")], &["!bcrypt<5"]),
             (&[app, ("requirements.txt", "gunicorn==20.1.0")], &["'setuptools<81'", "install_files"]),
         ]);
     }

@@ -63,12 +63,21 @@ pub(in crate::commands) async fn initialize(
     global: &Global,
 ) -> Outcome<Option<u64>> {
     let remote = RemoteDatabase::find_single(of, global).await?;
-    if output_of(&remote, ("count of its tables", remote.scripts().count), &[]).await?.0.trim() != "0" {
+    if count_tables(&remote).await? > 0 {
         return Ok(None);
     }
     let dump =
         Dump::open(Box::new(io::Cursor::new(sql)), remote.database).map_err(|error| refusal(name, &error))?;
     Ok(Some(replace(&remote, dump, name, None).await?.0))
+}
+
+pub(in crate::commands) async fn table_count(of: &str, global: &Global) -> Outcome<u64> {
+    count_tables(&RemoteDatabase::find_single(of, global).await?).await
+}
+
+async fn count_tables(remote: &RemoteDatabase) -> Outcome<u64> {
+    let (count, _) = output_of(remote, ("count of its tables", remote.scripts().count), &[]).await?;
+    count.trim().parse().map_err(|_| Failure::failed(format!("cannot count the tables of {remote}")))
 }
 
 /// Returns the number of tables or keys, and that noun.

@@ -7,7 +7,7 @@ use crate::commands::import::{self, Source};
 use crate::commands::scaffold::{LocalRepository, app_of, exists, regions, write};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
-use atoll_detect::{self as detect, ContainerEngine, Project, Schema};
+use atoll_detect::{self as detect, ContainerEngine, Project, Schema, Service};
 use atoll_import::Import;
 use atoll_model::{AppName, RegionName};
 use serde_json::{Value, json};
@@ -30,10 +30,31 @@ pub(in crate::commands) struct Draft {
     project: Project,
     /// Another platform's file, which can be imported.
     source: Option<Source>,
-    /// The SQL for the app's database. Unless the caller takes it, a warning says that it is not loaded.
-    pub(in crate::commands) schema: Option<Schema>,
+    /// The SQL for the app's database.
+    schema: Option<Schema>,
+    /// Whether the caller does the [`FirstDeploy`]. Otherwise, warnings name its steps.
+    pub(in crate::commands) is_launched: bool,
     /// If not, the project is a placeholder.
     pub(in crate::commands) is_detected: bool,
+}
+
+/// What a new app needs besides its manifest.
+#[derive(Default)]
+pub(in crate::commands) struct FirstDeploy {
+    pub schema: Option<Schema>,
+    /// The service with a setup script.
+    pub with_script: Option<Service>,
+    /// The services whose SQLite database needs a volume.
+    pub with_sqlite: Vec<Service>,
+}
+
+impl FirstDeploy {
+    /// The warnings for the case that it is not done.
+    pub(in crate::commands) fn warnings(&self) -> impl Iterator<Item = String> {
+        let script = self.with_script.iter().filter_map(Service::setup_warning);
+        let all = script.chain(self.with_sqlite.iter().map(Service::sqlite_warning));
+        self.schema.iter().map(schema_warning).chain(all.map(|text| out::harmless(&text)))
+    }
 }
 
 impl Draft {
@@ -51,7 +72,7 @@ impl Draft {
             None => None,
         };
         let engine = match hosts {
-            _ if args.dockerfile => ContainerEngine::Present,
+            _ if args.dockerfile => ContainerEngine::Required,
             Some(hosts) if hosts.lacks_container_engine => ContainerEngine::Missing,
             Some(_) => ContainerEngine::Present,
             None => ContainerEngine::Unknown,
@@ -76,6 +97,7 @@ impl Draft {
             project,
             source: None,
             schema,
+            is_launched: false,
             is_detected,
         };
         draft.source = draft.importable_source();
@@ -171,12 +193,13 @@ impl Draft {
         all.filter(|variable| names.insert(&variable.name)).cloned().collect()
     }
 
-    /// Writes the manifest with these databases, and the files that it needs. Returns a summary for `-o json`.
+    /// Writes the manifest with these databases, and the files that it needs. Returns a summary for `-o json`, and
+    /// what is left to a launch.
     pub(in crate::commands) async fn save(
         mut self,
         databases: &BTreeSet<detect::Database>,
         global: &Global,
-    ) -> Outcome<Value> {
+    ) -> Outcome<(Value, FirstDeploy)> {
         let (app, files) = self.write_files(databases)?;
         out::note(&out::harmless(&format!("wrote {}", files.join(", "))));
         for database in databases {
@@ -194,7 +217,29 @@ impl Draft {
             self.project.services.iter().map(|service| service.program.what.as_str()).collect();
         let databases: Vec<&str> =
             databases.iter().map(|database| Database::from(*database).title()).collect();
-        Ok(json!({ "app": app, "found": found, "databases": databases, "files": files, "notes": notes }))
+        let summary =
+            json!({ "app": app, "found": found, "databases": databases, "files": files, "notes": notes });
+        Ok((summary, self.first_deploy().0))
+    }
+
+    /// The steps that the caller takes, and those that are left to the user.
+    fn first_deploy(&self) -> (FirstDeploy, FirstDeploy) {
+        let is_used = self.source.is_none() || self.project.at_root().is_some();
+        let mut services = self.project.services.iter().filter(|_| is_used && self.schema.is_none());
+        let all = FirstDeploy {
+            schema: self.schema.clone(),
+            with_script: services.find(|service| service.program.setup_script.is_some()).cloned(),
+            with_sqlite: self.project.with_unknown_sqlite_file().filter(|_| is_used).cloned().collect(),
+        };
+        match (self.is_launched, &self.source) {
+            (false, _) => (FirstDeploy::default(), all),
+            (true, None) => (all, FirstDeploy::default()),
+            // An import has its own names of services.
+            (true, Some(_)) => (
+                FirstDeploy { schema: all.schema, ..FirstDeploy::default() },
+                FirstDeploy { schema: None, ..all },
+            ),
+        }
     }
 
     /// Like [`Self::save`], but the caller adds the databases' services.
@@ -285,13 +330,17 @@ impl Draft {
             let file = compose.display();
             notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
         }
-        notes.extend(self.schema.as_ref().map(schema_warning));
+        let (own, left) = self.first_deploy();
+        notes.extend(left.warnings());
         if self.folder.join(".env").is_file() {
             let what = "note: .env is not uploaded, unless it is committed and the app has a build: `atoll env import .env` or `launch --env-file .env` sets its values; the build needs them under `build.args`";
             notes.push(what.to_owned());
         }
-        let has_volume = self.project.services.iter().any(|service| service.program.has_volume);
-        notes.extend(local_database(&self.folder).map(|name| match has_volume {
+        let programs = || self.project.services.iter().map(|service| &service.program);
+        let is_deployed = programs().any(detect::Program::deploys_sqlite_file);
+        let has_volume =
+            programs().any(detect::Program::has_new_sqlite_volume) || !own.with_sqlite.is_empty();
+        notes.extend(local_database(&self.folder).filter(|_| !is_deployed).map(|name| match has_volume {
             true => format!("note: the data in {name} is not copied into the volume"),
             false => format!(
                 "warning: what an instance writes to {name} is lost when it is replaced: keep the database in a `[[service.NAME.volume]]`"

@@ -11,6 +11,12 @@ use atoll_model::{ServiceName, Volume, VolumeName};
 use atoll_os::text;
 
 pub(super) async fn run(args: VolumeAddArgs, global: &Global) -> Outcome {
+    write_volume(&args)?;
+    Box::pin(deploy::run(DeployArgs { file: args.file, ..DeployArgs::default() }, global)).await
+}
+
+/// Adds the volume to the manifest, unless that has it.
+pub(in crate::commands) fn write_volume(args: &VolumeAddArgs) -> Outcome {
     let manifest = parse_manifest(&args.file).map_err(|failure| {
         match args.file.exists() && args.file.extension().is_some_and(|end| end == "toml") {
             true => failure,
@@ -19,7 +25,7 @@ pub(super) async fn run(args: VolumeAddArgs, global: &Global) -> Outcome {
             ),
         }
     })?;
-    let service = chosen_service(&manifest, args.service)?;
+    let service = chosen_service(&manifest, args.service.clone())?;
     let path = args.path.trim_start_matches("./").trim_end_matches('/');
     let volumes = &manifest.services[&service].volumes;
     // A failed deploy is repeated with the same command.
@@ -32,7 +38,7 @@ pub(super) async fn run(args: VolumeAddArgs, global: &Global) -> Outcome {
             return Err(unchanged(&manifest, &out::harmless(&why))
                 .fix("name a folder without code, or the file of a SQLite database"));
         }
-        let name = args.name.or_else(|| name_for(path, volumes));
+        let name = args.name.clone().or_else(|| name_for(path, volumes));
         let name = name
             .ok_or_else(|| unchanged(&manifest, "the volume needs a name").fix("choose one with --name"))?;
         let text = text::read_file(&args.file, MANIFEST_BYTES_MAX as u64)
@@ -54,7 +60,7 @@ pub(super) async fn run(args: VolumeAddArgs, global: &Global) -> Outcome {
             manifest.file
         )));
     }
-    Box::pin(deploy::run(DeployArgs { file: args.file, ..DeployArgs::default() }, global)).await
+    Ok(())
 }
 
 fn chosen_service(manifest: &Manifest, chosen: Option<ServiceName>) -> Outcome<ServiceName> {

@@ -71,6 +71,30 @@ fn nothing_of_a_running_app_goes_without_a_word() {
 }
 
 #[test]
+fn a_launched_app_gets_its_tables_and_keeps_its_sqlite_database() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = platform.scratch("diary");
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments).expect_code(0);
+    let open = "import sqlite3\ndb = sqlite3.connect('diary' + '.db', isolation_level=None)\n";
+    let query = |code: &str| atoll(&["exec", "web", "--", "python3", "-c", &format!("{open}{code}")]).stdout;
+    fs::write(folder.join("app.py"), format!("import sqlite3\n{SERVER}")).unwrap();
+    fs::write(folder.join("init_db.py"), format!("{open}db.execute('create table days (text)')")).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 app.py $PORT").unwrap();
+
+    let written = atoll(&["init"]).stderr;
+    assert!(written.contains("'python3 ./init_db.py'") && written.contains("to SQLite is lost"), "{written}");
+    fs::remove_file(folder.join("atoll.toml")).unwrap();
+    let launched = atoll(&["launch", "--yes"]).stderr;
+    assert!(launched.contains("added the volume") && !launched.contains("is lost"), "{launched}");
+
+    query("db.execute('insert into days values (42)')");
+    fs::write(folder.join("page"), "changed").unwrap();
+    let _deployed = atoll(&["deploy"]);
+    assert_eq!(query("print(*db.execute('select * from days'))"), "(42,)\n");
+}
+
+#[test]
 fn the_only_open_port_is_used() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
