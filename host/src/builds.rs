@@ -81,6 +81,8 @@ pub(crate) struct Builds {
     pub(crate) caches: BuildCaches,
     config: BuildsConfig,
     keep_free_bytes: u64,
+    /// The free space at which a large build ends: before instances are evicted.
+    floor_bytes: u64,
     /// Whether disk images enforce the limit of a job, which is otherwise measured.
     has_images: bool,
     node_plane: Channel,
@@ -105,6 +107,7 @@ impl Builds {
             ),
             config: config.builds.clone(),
             keep_free_bytes: config.bundles_keep_free_bytes.max(reserve_bytes / 4),
+            floor_bytes: config.bundles_keep_free_bytes.max(reserve_bytes / 4 * 3),
             has_images: config.hard_disk_limits,
             node_plane,
             succeeded: metrics
@@ -145,7 +148,7 @@ impl Builds {
             let is_below = |bytes| DiskSpace::of(&job.folder).is_ok_and(|disk| disk.free_bytes < bytes);
             // A small build is not what fills the disk, and the end of a large one beside it frees the room.
             while !(is_below(self.keep_free_bytes / 4)
-                || (is_below(self.keep_free_bytes) && self.measure(job).await > self.keep_free_bytes / 2))
+                || (is_below(self.floor_bytes) && self.measure(job).await > self.keep_free_bytes / 2))
             {
                 tokio::time::sleep(FREE_SPACE_INTERVAL).await;
             }

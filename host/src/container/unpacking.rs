@@ -1,7 +1,7 @@
 //! Ends the transfer of an image before it fills the disk. A layer of 10 MB can unpack to 10 GB, and engines have no limit.
 
 use super::error::TransferError;
-use crate::disk_space::DiskSpace;
+use crate::disk_space::{DiskPressure, DiskSpace};
 use crate::family;
 use atoll_process::stat::pids;
 use rustix::process::{Signal, geteuid};
@@ -41,9 +41,13 @@ pub(super) async fn within_disk<T>(
     Err(TransferError::DiskFull)
 }
 
-/// The free space at which a transfer ends: before instances are evicted. A small image still fits on a disk that is low.
+/// The free space at which a transfer ends: halfway to the eviction of instances. A small image still fits on a disk that
+/// is lower than that.
 fn floor_bytes(start: DiskSpace) -> u64 {
-    start.reserve_bytes().min(start.free_bytes) / 4 * 3
+    match start.pressure() {
+        DiskPressure::Hard => start.free_bytes / 4 * 3,
+        _ => u64::midpoint(start.reserve_bytes() / 2, start.reserve_bytes().min(start.free_bytes)),
+    }
 }
 
 async fn measure(data_dir: &Path) -> Option<DiskSpace> {
@@ -64,5 +68,17 @@ fn kill_unpackers(data_dir: &Path) {
         {
             family::send(pid, Signal::KILL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_does_not_cause_evictions() {
+        let floors =
+            [900, 60, 40].map(|free_bytes| floor_bytes(DiskSpace { total_bytes: 1_000, free_bytes }));
+        assert_eq!(floors, [75, 55, 30]);
     }
 }

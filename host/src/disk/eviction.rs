@@ -22,7 +22,8 @@ pub(crate) struct EphemeralGrowth {
 
 impl EphemeralGrowth {
     /// The position of the largest writer of the organization with the most bytes. One that has not grown into the
-    /// reserve counts only if it holds more than all of that.
+    /// reserve counts only if it holds more than all of that, and only in place of one that has, or for the last eighth: a
+    /// pull or a build that takes the room ends by itself.
     pub(crate) fn victim(&mut self, writers: &[(&OrgName, u64)], space: DiskSpace) -> Option<usize> {
         let (mut totals, reserve) = (BTreeMap::<_, u64>::new(), space.reserve_bytes());
         for (org, bytes) in writers {
@@ -34,7 +35,10 @@ impl EphemeralGrowth {
             .iter()
             .map(|(org, total)| ((*org).clone(), *earlier(*org).unwrap_or(total).min(total)))
             .collect();
-        totals.retain(|org, total| *total > reserve || *total - self.baseline[*org] > reserve / 8);
+        let has_grown = |org: &OrgName, total: u64| total - self.baseline[org] > reserve / 8;
+        let is_due =
+            space.free_bytes < reserve / 8 || totals.iter().any(|(org, total)| has_grown(org, *total));
+        totals.retain(|org, total| has_grown(org, *total) || (is_due && *total > reserve));
         let (org, _) = totals.into_iter().max_by_key(|(_, total)| *total)?;
         (0..writers.len()).filter(|index| writers[*index].0 == org).max_by_key(|index| writers[*index].1)
     }
@@ -133,6 +137,8 @@ mod tests {
         assert_eq!(step(20, [60, 9, 11]), Some(2), "small writers add up");
         assert_eq!(step(20, [60, 9, 0]), None, "the space is not back yet");
         step(110, [60, 800, 0]);
+        assert_eq!(step(40, [60, 800, 0]), None, "a pull has taken the room");
+        assert_eq!(step(10, [60, 800, 0]), Some(1), "the last room is going");
         assert_eq!(step(40, [130, 800, 0]), Some(1), "it has stopped just before the reserve");
     }
 

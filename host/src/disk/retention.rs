@@ -27,6 +27,8 @@ use std::time::Duration;
 const FOLDER: &str = "retained";
 /// Maximum size of a run's files that no volume waits for: the next start waits for their copy.
 const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
+/// So much of a run's data may go into the platform's reserve: an eviction always finds the disk that low.
+const SMALL_BYTES_MAX: u64 = 32 << 20;
 /// Maximum size of a run's other files together.
 const OTHER_BYTES_MAX: u64 = 64 << 20;
 /// The age from which an archive without a description counts as abandoned.
@@ -137,15 +139,23 @@ impl Retention {
         match bytes {
             0 => Ok(0),
             _ if bytes > limit => Err(io::Error::other(format!("it is larger than {}", format_size(limit)))),
+            _ if total.saturating_add(bytes) <= SMALL_BYTES_MAX => {
+                self.check_room_in(bytes, 8).map(|()| bytes)
+            }
             _ => self.check_room(total.saturating_add(bytes)).map(|()| bytes),
         }
     }
 
     /// Checks that so much can be written without touching the platform's reserve.
     pub(crate) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        self.check_room_in(bytes, 1)
+    }
+
+    /// The same, for only the reserve's last part of so many.
+    fn check_room_in(&self, bytes: u64, reserve_parts: u64) -> io::Result<()> {
         private_dir(&self.folder)?;
         let space = DiskSpace::of(&self.folder)?;
-        if bytes > space.free_bytes.saturating_sub(space.reserve_bytes()) {
+        if bytes > space.free_bytes.saturating_sub(space.reserve_bytes() / reserve_parts) {
             return Err(io::Error::other(format!("the host's disk has no room for {}", format_size(bytes))));
         }
         Ok(())
