@@ -22,9 +22,10 @@ use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex as Lock, OwnedMutexGuard, watch};
+use tokio_util::sync::CancellationToken;
 
 /// The folder for a backup's dump, within the service's first volume.
 pub(crate) const DUMP_FOLDER: &str = "atoll-dump";
@@ -117,6 +118,8 @@ pub(crate) struct Volumes {
     /// Changes when a move lets programs use a copy, or forbids it.
     pub(crate) custody_changes: watch::Sender<()>,
     pub(crate) sharing: sharing::VolumeSharing,
+    /// Cancels the work on a set when that is removed.
+    removals: Mutex<HashMap<ObjectId, Weak<CancellationToken>>>,
 }
 
 /// Keeps a set for one instance until it is dropped.
@@ -136,6 +139,7 @@ impl Volumes {
             reserved: Mutex::default(),
             custody_changes: watch::Sender::default(),
             sharing: sharing::VolumeSharing::default(),
+            removals: Mutex::default(),
         }
     }
 
@@ -297,6 +301,7 @@ impl Volumes {
                 _ => return Err("an instance uses it".to_owned()),
             }
         };
+        self.removal_of(set).cancel();
         let folder = self.folder_of(set);
         self.remove_image(set).map_err(|cause| format!("cannot remove {}: {cause}", folder.display()))?;
         // Under another name first: what is removed by half must not be used again.
@@ -312,6 +317,15 @@ impl Volumes {
                 .map_err(|cause| format!("cannot remove {}: {cause}", doomed.display())),
             false => Ok(()),
         }
+    }
+
+    /// A token that is cancelled when the set is removed. Whatever has its files open must then end, or they keep their space.
+    pub(crate) fn removal_of(&self, set: &ObjectId) -> Arc<CancellationToken> {
+        let mut removals = self.removals.lock().unwrap_or_else(PoisonError::into_inner);
+        removals.retain(|_, token| token.upgrade().is_some_and(|token| !token.is_cancelled()));
+        let token = removals.get(set).and_then(Weak::upgrade).unwrap_or_default();
+        removals.insert(set.clone(), Arc::downgrade(&token));
+        token
     }
 
     fn lock_of(&self, set: &ObjectId) -> Arc<Lock<()>> {

@@ -28,8 +28,18 @@ const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl HostView {
     /// Backs up an instance's volumes. Returns the backups that are kept. The error is for the app's developer.
-    pub async fn back_up_volumes(&self, mut question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
+    pub async fn back_up_volumes(&self, question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
         let set = volumes::id(&question.set)?;
+        let removal = self.volumes.removal_of(&set);
+        let backup = removal.run_until_cancelled(Box::pin(self.back_up_set(set, question))).await;
+        backup.unwrap_or_else(|| Err("the volumes were removed meanwhile".to_owned()))
+    }
+
+    async fn back_up_set(
+        &self,
+        set: ObjectId,
+        mut question: BackUpVolumes,
+    ) -> Result<Vec<KeptBackup>, String> {
         let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
         let _not_moved = self.volume_streams.exclude_moves(&set).await;
         let (has_backups, latest) = (question.has_backups, question.latest.clone().unwrap_or_default());

@@ -29,13 +29,16 @@ async fn one_instance_has_a_volume_at_a_time_and_data_stays() {
     let first = volumes.hold(set).await;
     volumes.provide(&claim).unwrap();
     fs::write(&rows, "1").unwrap();
+    let backup = volumes.removal_of(set);
     assert!(volumes.remove(set, Duration::ZERO).unwrap_err().contains("uses it"));
+    assert!(!backup.is_cancelled());
     assert!(volumes.try_hold(set).is_none());
     let (next, ()) = tokio::join!(volumes.hold(set), async { drop(first) });
     volumes.provide(&claim).unwrap();
     assert_eq!(fs::read_to_string(&rows).unwrap(), "1");
     drop(next);
     volumes.remove(set, Duration::ZERO).unwrap();
+    assert!(backup.is_cancelled());
     assert!(!volumes.folder_of(set).exists());
     volumes.remove(set, Duration::ZERO).unwrap();
 }
