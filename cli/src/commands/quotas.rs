@@ -72,11 +72,18 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         Format::Json => out::json(&view),
         Format::Table => table(&view, &QUOTAS),
     }
-    if let Some(services) = view["outside_microvms"].as_array().filter(|services| !services.is_empty()) {
-        let names = Vec::from_iter(services.iter().map(out::cell)).join(", ");
+    let names = |key: &str| {
+        let services = view[key].as_array().filter(|services| !services.is_empty())?;
+        Some(Vec::from_iter(services.iter().map(out::cell)).join(", "))
+    };
+    if let Some(names) = names("outside_microvms") {
         out::note(&format!(
             "warning: these services and their jobs get no microVM until their next deploy: {names}"
         ));
+    }
+    if let Some(names) = names("outside_disk_quotas") {
+        let advice = atoll_api_types::orgs::Quotas::DISK_LIMITS_ADVICE;
+        out::note(&format!("warning: the quotas don't limit the files of {names}; {advice}"));
     }
     Ok(())
 }

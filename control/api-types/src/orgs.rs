@@ -113,7 +113,10 @@ pub struct Quotas {
 impl Quotas {
     /// Flags of `atoll orgs quota` that give all of an organization's files a hard limit.
     pub const DISK_EXAMPLE: &str =
-        "--volumes 10GiB --default-volume-size 1GiB --disk 4GiB --default-disk 1GiB";
+        "--volumes 10GiB --default-volume-size 1GiB --disk 4GiB --default-disk 1GiB --backups 20GiB";
+    /// How the services of [`QuotaView::outside_disk_quotas`] get their limits.
+    pub const DISK_LIMITS_ADVICE: &str =
+        "deploy them again, with a `size` for each volume: the default size is only for new volumes";
 }
 
 /// An organization's quotas.
@@ -127,6 +130,8 @@ pub struct QuotaView {
     pub used: QuotaUsage,
     /// With `require_microvms`, the services that were deployed before that, as `APP/SERVICE`.
     pub outside_microvms: Vec<String>,
+    /// The services that lack `resources.disk` or a volume's `size`, although there is a quota of that.
+    pub outside_disk_quotas: Vec<String>,
 }
 
 /// What counts against the quotas.

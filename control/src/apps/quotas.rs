@@ -222,6 +222,25 @@ pub(crate) fn disk(spec: &ServiceSpec) -> u64 {
     most_programs(spec).saturating_mul(spec.container.disk_bytes.unwrap_or(0))
 }
 
+/// The services, as `APP/SERVICE`, for which `measure` is not 0.
+pub(crate) fn services_with(
+    services: &[Service],
+    find: impl Fn(&str) -> Option<Revision>,
+    measure: impl Fn(&ServiceSpec) -> u64,
+) -> Vec<String> {
+    let counts = |service: &&Service| total(std::slice::from_ref(service), &find, &measure) > 0;
+    let name = |Service { cluster, .. }: &Service| format!("{}/{}", cluster.app, cluster.service);
+    services.iter().filter(counts).map(name).collect()
+}
+
+/// The programs whose files a quota of disk or of volumes does not limit, because they were deployed before it.
+pub(crate) fn outside_disk_quotas(quotas: &Quotas, spec: &ServiceSpec) -> u64 {
+    let has_unsized_volume = spec.volumes.iter().any(|volume| volume.size_bytes.is_none());
+    let is_outside = (quotas.disk_bytes.is_some() && spec.container.disk_bytes.is_none())
+        || (quotas.volume_bytes.is_some() && has_unsized_volume);
+    if is_outside { most_programs(spec) } else { 0 }
+}
+
 pub(crate) fn outside_microvms(spec: &ServiceSpec) -> u64 {
     if spec.microvm { 0 } else { most_programs(spec) }
 }

@@ -23,7 +23,7 @@ use crate::tasks::publisher::HeldRemovals;
 use atoll_doctor::platform::{Node, NodeQueryResult, Platform};
 use atoll_doctor::{Check, Finding, Report, machine};
 use atoll_mesh_ca::MeshCa;
-use atoll_model::{NodeName, OrgName};
+use atoll_model::{NodeName, OrgName, ServiceSpec};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -134,18 +134,27 @@ fn public_name_finding(sources: &Sources) -> Option<Finding> {
 fn unlimited_disk_findings(store: &Store) -> Vec<Finding> {
     let apps = store.tails::<App>("");
     let orgs = BTreeSet::from_iter(apps.iter().filter_map(|tail| Some(tail.split_once('/')?.0)));
-    let is_unlimited = |org: &&&str| {
-        let quotas = quotas::of(store.get(**org));
-        **org != OrgName::default_org().as_str() && quotas.disk_bytes.and(quotas.volume_bytes).is_none()
-    };
     let finding = |org: &&str| {
-        Check::Disk.warning(
-            org,
-            "this organization lacks a quota of disk or of volumes, so it can fill a host's disk",
-            &format!("run `atoll orgs quota {org} {}`", Quotas::DISK_EXAMPLE),
-        )
+        let quotas = quotas::of(store.get(*org));
+        if quotas.disk_bytes.and(quotas.volume_bytes).is_none() {
+            return (*org != OrgName::default_org().as_str()).then(|| {
+                Check::Disk.warning(
+                    org,
+                    "this organization lacks a quota of disk or of volumes, so it can fill a host's disk",
+                    &format!("run `atoll orgs quota {org} {}`", Quotas::DISK_EXAMPLE),
+                )
+            });
+        }
+        let measure = |spec: &ServiceSpec| quotas::outside_disk_quotas(&quotas, spec);
+        let names =
+            quotas::services_with(&store.list(&format!("{org}/")), |tail| store.get_raw(tail), measure);
+        (!names.is_empty()).then(|| {
+            let summary =
+                format!("its quotas don't limit {:.300}, which can fill a host's disk", names.join(", "));
+            Check::Disk.warning(org, &summary, Quotas::DISK_LIMITS_ADVICE)
+        })
     };
-    orgs.iter().filter(|_| orgs.len() > 1).filter(is_unlimited).map(finding).collect()
+    orgs.iter().filter(|_| orgs.len() > 1).filter_map(finding).collect()
 }
 
 /// Warns if the apps of tenants share the dashboard's cookie jar.

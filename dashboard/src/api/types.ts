@@ -2289,6 +2289,8 @@ export type QuotaUsage = {
 /** An organization's quotas. */
 export type QuotaView = {
   org: string;
+  /** The services that lack `resources.disk` or a volume's `size`, although there is a quota of that. */
+  outside_disk_quotas: string[];
   /** With `require_microvms`, the services that were deployed before that, as `APP/SERVICE`. */
   outside_microvms: string[];
   /** What holds, with the defaults. */

@@ -6,7 +6,7 @@ use crate::api::{Api, Problem};
 use crate::apps::addresses;
 use crate::apps::quotas::{self, OverQuota};
 use crate::state::caller::Caller;
-use crate::state::store::objects::{App, Domain, Service};
+use crate::state::store::objects::{App, Domain};
 use atoll_api_types::orgs::{QuotaUsage, QuotaView, Quotas};
 use atoll_model::container::ContainerSpec;
 use atoll_model::{NameError, OrgName, Resources, ServiceSpec, Volume};
@@ -54,17 +54,13 @@ pub(in crate::api) async fn show(
             addresses: Some(quotas::addresses_max(org.as_str(), &set)),
             ..set
         };
-        let is_outside = |service: &&Service| {
-            set.require_microvms
-                && quotas::total(
-                    std::slice::from_ref(service),
-                    |tail| store.get_raw(tail),
-                    quotas::outside_microvms,
-                ) > 0
+        let with = |measure: &dyn Fn(&ServiceSpec) -> u64| {
+            quotas::services_with(&services, |tail| store.get_raw(tail), measure)
         };
-        let name = |Service { cluster, .. }: &Service| format!("{}/{}", cluster.app, cluster.service);
-        let outside_microvms = services.iter().filter(is_outside).map(name).collect();
-        Ok(Json(QuotaView { org: org.to_string(), set, quotas, used, outside_microvms }))
+        let outside_microvms =
+            if set.require_microvms { with(&quotas::outside_microvms) } else { Vec::new() };
+        let outside_disk_quotas = with(&|spec| quotas::outside_disk_quotas(&set, spec));
+        Ok(Json(QuotaView { org: org.to_string(), set, quotas, used, outside_microvms, outside_disk_quotas }))
     })
     .await
 }

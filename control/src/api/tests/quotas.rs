@@ -141,3 +141,15 @@ async fn a_quota_of_disk_needs_a_limit_for_each_service() {
     assert_eq!(used(&tenant).await["disk_bytes"], 64 * MIB);
     assert!(refusal("blog").await.contains("--disk 128MiB"));
 }
+
+#[tokio::test]
+async fn a_volume_from_before_the_quota_is_named_as_unlimited() {
+    let tenant = Tenant::start().await;
+    let outside =
+        async || tenant.call(Method::GET, "/v1/quotas", Value::Null).await.1["outside_disk_quotas"].take();
+    tenant.apply(Method::PUT, "shop", app("shop", "data", None)).await;
+    assert_eq!(outside().await, json!([]));
+    set(&tenant, json!({ "volume_bytes": 100 * MIB, "default_volume_bytes": 32 * MIB })).await;
+    tenant.apply(Method::PUT, "blog", app("blog", "data", None)).await;
+    assert_eq!(outside().await, json!(["shop/web"]));
+}
