@@ -309,13 +309,10 @@ impl Sandboxes {
             .then(|| self.data_dir.join("mounts").join(volume.name.as_str()))
     }
 
-    /// The same for the working directory, if that has a volume in it. Its path on the host changes with each instance.
+    /// The same for the working directory, whose path on the host changes with each instance. It does not depend on the
+    /// volumes: one that is added later gets files that have this path in them.
     pub(crate) fn stable_working_dir(&self, spec: &ServiceSpec) -> Option<PathBuf> {
-        let has_volume = spec.mounted_volumes().any(|volume| volume.path_in_app().is_some());
-        (self.class_of(spec) == RuntimeClass::Sandbox
-            && spec.network_identity
-            && spec.bundle.is_some()
-            && has_volume)
+        (self.class_of(spec) == RuntimeClass::Sandbox && spec.network_identity && spec.bundle.is_some())
             .then(|| self.data_dir.join("app"))
     }
 

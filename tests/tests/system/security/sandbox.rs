@@ -167,13 +167,15 @@ fn a_volume_within_the_app_keeps_its_absolute_path() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
     let manifest = "manifest = 2\napp = 'album'\nregions.cdg.min = 1\n[service.web]\nrun = ['sleep', '600']\n\
-                    build.command = 'pwd >root'\nport = false\nvolume = [{ name = 'media', path = 'media' }]\n";
+                    build.command = 'pwd >root'\nport = false\n";
     platform.deploy(&platform.manifest("album", manifest));
     let inside =
         |script| platform.atoll().run(&["exec", "album/web", "--", "sh", "-c", script]).expect_code(0).stdout;
     inside(
-        "echo picture >media/one; realpath media/one >media/index; echo $(cat root)/media/one >>media/index",
+        "mkdir media; echo picture >media/one; realpath media/one >media/index; echo $(cat root)/media/one >>media/index",
     );
+    let with_volume = format!("{manifest}volume = [{{ name = 'media', path = 'media' }}]\n");
+    platform.deploy(&platform.manifest("album", &with_volume));
     let _done = platform.atoll().run(&["restart", "album/web"]).expect_code(0);
     assert_eq!(inside("cat $(cat ~/media/index) $VOLUME_MEDIA/one"), "picture\n".repeat(3));
 }
