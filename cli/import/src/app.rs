@@ -190,6 +190,8 @@ pub(crate) struct Service {
     pub(crate) further_ports: Vec<FurtherPort>,
     /// Whether other services reach its HTTP port as TCP.
     pub(crate) is_opaque: bool,
+    /// Whether its image starts the Sentinel of Redis.
+    pub(crate) is_sentinel: bool,
     pub(crate) public: bool,
     pub(crate) primary: bool,
     /// Paths of the app's domain that lead here, beside the whole of it.

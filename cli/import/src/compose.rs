@@ -168,6 +168,9 @@ fn read_project(
             notes.lost(draft.service.line, &draft.key, what);
         }
         commands::finish(draft, &project.variables.secrets, notes);
+        // Control sees the command of a service, but not that of a Dockerfile.
+        draft.service.is_sentinel =
+            draft.words().next().is_none() && ports::is_redis(draft) && ports::starts_sentinel(draft);
         redis_backup::settle(draft, notes);
     }
     order::keep_dependencies(&mut drafts);

@@ -140,6 +140,9 @@ fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32,
     if service.is_served_by_edges() {
         text += if service.primary { "public = true\nprimary = true\n" } else { "public = true\n" };
     }
+    if service.is_sentinel {
+        text += "labels = { role = \"sentinel\" }\n";
+    }
     if !service.calls.is_empty() {
         let _ = writeln!(text, "calls = {}", list(&service.calls));
     }

@@ -1,6 +1,7 @@
 //! Keeps deploys from losing the writes of Redis servers that a Sentinel watches.
 
 use super::quorum::{ServerKind, command_line, targets};
+use super::quotas::most_instances;
 use crate::state::store::Change;
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, OrgName, Protocol, ServiceName, ServiceSpec};
@@ -32,6 +33,11 @@ fn has_sentinel_name(name: &ServiceName) -> bool {
     name.as_str().trim_end_matches(|last: char| last.is_ascii_digit() || last == '-').ends_with("sentinel")
 }
 
+/// Whether a Sentinel runs beside the server. Its port is a further one, at which clients don't wait.
+fn has_both_roles(spec: &ServiceSpec) -> bool {
+    spec.fixed_port() == Some(REDIS_PORT) && spec.ports.values().any(|named| named.port == SENTINEL_PORT)
+}
+
 /// A client must not count, whatever its image, its name or its options: it would reach a server before that has its role.
 /// `redis-sentinel` is a common name of a host too, but only the program is followed by a file.
 fn is_sentinel((name, spec): (&ServiceName, &ServiceSpec)) -> bool {
@@ -47,7 +53,10 @@ fn is_sentinel((name, spec): (&ServiceName, &ServiceSpec)) -> bool {
             .any(|word| word.starts_with("--sentinel"));
     let listens = spec.fixed_port() == Some(SENTINEL_PORT)
         || (has_sentinel_name(name) && spec.protocol == Protocol::Tcp && runs_redis(spec));
-    words.windows(2).any(is_program)
+    let has_label = spec.labels.get("role").is_some_and(|role| role == "sentinel");
+    has_label
+        || has_both_roles(spec)
+        || words.windows(2).any(is_program)
         || has_option
         || (listens && !mentions(spec, &["redis-cli", "valkey-cli"]))
 }
@@ -61,7 +70,9 @@ fn servers(
     services: &BTreeMap<ServiceName, ServiceSpec>,
 ) -> impl Iterator<Item = (&ServiceName, &ServiceSpec)> {
     let has_data = |spec: &ServiceSpec| ServerKind::of(spec).is_some() && runs_redis(spec);
-    services.iter().filter(move |service| has_data(service.1) && !is_sentinel(*service))
+    services
+        .iter()
+        .filter(move |service| has_data(service.1) && (has_both_roles(service.1) || !is_sentinel(*service)))
 }
 
 /// The Redis servers of an app that has a Sentinel.
@@ -95,6 +106,39 @@ fn unrecognized_warning(services: &BTreeMap<ServiceName, ServiceSpec>) -> Option
     ))
 }
 
+/// Warns of a replaced service that may be a master under a Sentinel, and has no time to rejoin. A script in an image can
+/// hide either of them, so this asks for no sign of a Sentinel.
+fn unprotected_warning(
+    services: &BTreeMap<ServiceName, ServiceSpec>,
+    is_replaced: impl Fn(&ServiceName) -> bool,
+) -> Option<String> {
+    let is_exposed = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        is_replaced(name) && spec.rejoin_ms.is_none() && ServerKind::of(spec).is_some()
+    };
+    let members = Vec::from_iter(servers(services).filter(|(_, spec)| !spec.labels.contains_key("database")));
+    if servers(services).next().is_none() {
+        let (name, _) = services.iter().filter(|service| is_sentinel(*service)).find(is_exposed)?;
+        return Some(format!(
+            "`{name}` is a Sentinel, but the app has no Redis server that is recognized. If one runs beside it, replacing \
+             it can lose writes: give the service the port {REDIS_PORT}, and {SENTINEL_PORT} as a further one (in a Compose \
+             file, `expose: [{REDIS_PORT}, {SENTINEL_PORT}]`)"
+        ));
+    }
+    let may_be_replica = |spec: &ServiceSpec| {
+        spec.image.as_ref().is_none_or(|image| image.reference.is_empty() || spec.built.is_some())
+            || mentions(spec, &["replicaof", "slaveof", ".conf", ".sh"])
+            || spec.env.keys().any(|name| name.contains("REPLICA") || name.contains("MASTER"))
+    };
+    let is_group = members.iter().map(|(_, spec)| most_instances(spec)).sum::<u64>() > 1
+        && members.iter().any(|(_, spec)| may_be_replica(spec) && !mentions(spec, &["cluster-enabled"]));
+    let (name, _) = members.into_iter().filter(|_| is_group).find(is_exposed)?;
+    Some(format!(
+        "`{name}` may be one of several Redis servers that replicate, and no Sentinel was recognized. If one watches it, \
+         replacing it can lose writes: let the Sentinels listen on port {SENTINEL_PORT}, or name them `sentinel-1` and so on. \
+         If none does, `rejoin_time = \"0s\"` says so"
+    ))
+}
+
 /// The warnings for a change that replaces these services of an app.
 pub(crate) fn warnings(
     services: &BTreeMap<ServiceName, ServiceSpec>,
@@ -119,10 +163,8 @@ pub(crate) fn warnings(
             Vec::from_iter(services[name].rejoin_peers.iter().map(ServiceName::as_str)).join(", ")
         )
     });
-    [fixed_role_warning(services), unrecognized_warning(services), stale_master, pause]
-        .into_iter()
-        .flatten()
-        .collect()
+    let unprotected = unrecognized_warning(services).or_else(|| unprotected_warning(services, &is_replaced));
+    [fixed_role_warning(services), unprotected, stale_master, pause].into_iter().flatten().collect()
 }
 
 /// The warnings for a restart of each service of an app that is deployed.
@@ -132,8 +174,16 @@ pub(crate) fn restart_warnings(
     app: &AppName,
 ) -> BTreeMap<String, Vec<String>> {
     let services = targets(store, org, app).into_iter().map(|(name, target)| (name, target.spec)).collect();
-    let of_server = |server: ServiceName| (server.to_string(), warnings(&services, |name| *name == server));
-    watched_servers(&services).into_iter().map(of_server).collect()
+    let watched = watched_servers(&services);
+    let of_service = |service: &ServiceName| {
+        let is_replaced = |name: &ServiceName| name == service;
+        let all = match watched.contains(service) {
+            true => warnings(&services, is_replaced),
+            false => Vec::from_iter(unprotected_warning(&services, is_replaced)),
+        };
+        (!all.is_empty()).then(|| (service.to_string(), all))
+    };
+    services.keys().filter_map(of_service).collect()
 }
 
 /// Warns of a Redis that would start in its first role, although a Sentinel may have given it another.
@@ -216,12 +266,35 @@ mod tests {
     }
 
     #[test]
+    fn servers_that_may_replicate_have_time_to_rejoin_or_a_warning() {
+        let both = "run = ['./start'], port = 6379, ports = { watch = { port = 26379, protocol = 'tcp' } }";
+        for (keys, rejoin_ms, warning) in [
+            (both, Some(20_000), "20 s more"),
+            ("run = ['./start'], port = 26379", None, "expose: [6379, 26379]"),
+            ("run = ['./start'], port = 6379", None, "servers that replicate"),
+            ("image = 'redis', args = ['/data/r.conf']", None, "servers that replicate"),
+            ("run = ['./start'], port = 6379, rejoin_time = '0s'", Some(0), ""),
+            ("image = 'redis', args = ['--appendonly', 'yes']", None, ""),
+            ("image = 'redis', args = ['r.conf', '--cluster-enabled', 'yes']", None, ""),
+        ] {
+            let service = |name| format!("service.{name} = {{ {keys}, volume = [{{ name = 'data' }}] }}\n");
+            let mut app = app(&["a", "b"].map(service).concat());
+            apply(&mut app);
+            assert_eq!(app.services.values().next().unwrap().rejoin_ms, rejoin_ms, "{keys}");
+            let all = warnings(&app.services, |_| true).concat();
+            assert!(all.contains(warning) && all.is_empty() == warning.is_empty(), "{keys}: {all}");
+            assert!(warnings(&app.services, |_| false).is_empty(), "{keys}");
+        }
+    }
+
+    #[test]
     fn a_client_is_no_sentinel() {
         for (name, keys, expected) in [
             ("s", "run = ['sh', '-c', 'cp /a/s.conf .; exec redis-sentinel s.conf']", true),
             ("s", "image = 'redis:8', args = ['/data/s.conf', '--sentinel']", true),
             ("s", "run = ['redis-server', 's.conf', '--port', '5000', '--sentinel']", true),
             ("s", "run = ['./start'], port = 26379", true),
+            ("s", "run = ['./start'], labels = { role = 'sentinel' }", true),
             ("sentinel-2", "image = 'redis:8', args = ['./start'], port = 5000, protocol = 'tcp'", true),
             ("app-sentinel", "run = ['python3', 'app.py'], protocol = 'tcp'", false),
             ("w", "run = ['python3', 'app.py', '--sentinel', 'redis-sentinel'], port = false", false),

@@ -149,9 +149,11 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
     };
     let of_variable =
         || number_in(draft, &["PGPORT", "MYSQL_TCP_PORT"]).filter(|_| [5432, 3306].contains(&usual));
+    let programs = words.iter().filter(|word| word.ends_with("-server") || word.ends_with("redis-sentinel"));
+    let has_server_too = programs.count() > 1 && draft.ports.iter().any(|port| port.number == REDIS_PORT);
     let is_sentinel = usual == REDIS_PORT
-        && (words.iter().any(|word| word.ends_with("-sentinel"))
-            || draft.ports.iter().map(|port| port.number).eq([SENTINEL_PORT]));
+        && !has_server_too
+        && (starts_sentinel(draft) || draft.ports.iter().map(|port| port.number).eq([SENTINEL_PORT]));
     let default = if is_sentinel { SENTINEL_PORT } else { usual };
     let guess = words.windows(2).find_map(of_option).or_else(of_variable).unwrap_or(default);
     // Redis has no port for anything else, so one that the file lists is that of its configuration file.
@@ -159,6 +161,12 @@ pub(super) fn of_store(draft: &Draft) -> Option<u16> {
         || draft.ports.iter().filter(|port| usual == REDIS_PORT && !port.is_udp).map(|port| port.number);
     let is_configured = words.iter().any(|word| word.contains(".conf"));
     listed().next().filter(|_| is_configured && listed().all(|port| port != guess)).or(Some(guess))
+}
+
+/// Whether its command, or that of its Dockerfile, names Redis's Sentinel.
+pub(super) fn starts_sentinel(draft: &Draft) -> bool {
+    let mut words = draft.effective_words().flat_map(|word| word.split([' ', '=', '\n', ';']));
+    words.any(|word| word.ends_with("-sentinel"))
 }
 
 /// Whether it is a server of Redis, or its Sentinel.

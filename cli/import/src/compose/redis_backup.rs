@@ -23,7 +23,7 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     let service = &draft.service;
     let parts = [&service.settings.entrypoint, &service.run, &service.settings.args];
     let options = ServerOptions::of(parts.into_iter().flatten());
-    if service.volumes.is_empty() || !options.needs_snapshots() {
+    if service.volumes.is_empty() || service.is_sentinel || !options.needs_snapshots() {
         return;
     }
     let is_official = draft.dockerfile.is_none() && images::entrypoint(&image).is_some();

@@ -364,6 +364,7 @@ fn a_script_of_clients_gets_no_port() {
 fn redis_listens_where_its_configuration_says() {
     for (settings, expected) in [
         ("command: redis-sentinel /etc/s.conf", 26379),
+        ("command: sh -c 'redis-sentinel s.conf & redis-server r.conf', expose: [6379, 26379]", 6379),
         ("command: redis-server /etc/s.conf --sentinel, expose: [5000]", 5000),
         ("command: redis-server /etc/r.conf, ports: ['7001:7001']", 7001),
         ("command: redis-server /etc/r.conf, expose: [16379, 6379]", 6379),
@@ -474,6 +475,7 @@ fn a_built_sentinel_is_known_by_its_dockerfile() {
     let dockerfile = "FROM redis:8\nCMD [\"sh\", \"-c\", \"exec redis-server /s.conf --sentinel\"]";
     let (manifest, _) = deployed("services: { s: { build: . } }", &[("Dockerfile", dockerfile)]);
     assert_eq!(port(&manifest, "s").0, Some(26379));
+    assert_eq!(service(&manifest, "s").labels["role"], "sentinel");
 }
 
 #[test]
