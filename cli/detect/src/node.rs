@@ -12,8 +12,16 @@ pub(crate) use assets::{with_assets, with_assets_first};
 use atoll_import::literal;
 use package::Package;
 
-const MAIN_FILES: &[&str] =
-    &["server.js", "index.js", "app.js", "server.mjs", "index.mjs", "src/index.js", "src/server.js"];
+const MAIN_FILES: &[&str] = &[
+    "server.js",
+    "index.js",
+    "app.js",
+    "server.mjs",
+    "index.mjs",
+    "src/index.js",
+    "src/server.js",
+    "src/app.js",
+];
 /// The adapter of a new SvelteKit project. From 3.3, it installs the one for Node if `GCP_BUILDPACKS` is set.
 const ADAPTER_AUTO: &str = "@sveltejs/adapter-auto";
 const ADAPTER_CHECK: &str = "test -f build/index.js || { echo 'SvelteKit has built no server: use @sveltejs/adapter-node' >&2; exit 1; }";

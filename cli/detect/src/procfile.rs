@@ -16,6 +16,8 @@ pub(crate) struct Procfile {
     release: Option<Command>,
     /// The numbers of the lines that are not used.
     unread: Vec<usize>,
+    /// Whether `web` only starts the development server of Flask or Django.
+    has_development_server: bool,
 }
 
 impl Procfile {
@@ -45,6 +47,8 @@ impl Procfile {
             }
         }
         procfile.processes.sort_by_key(|(name, _)| name != "web");
+        let web = procfile.processes.first().filter(|(name, _)| name == "web");
+        procfile.has_development_server = web.is_some_and(|(_, web)| is_development_server(&web.run, folder));
         procfile
     }
 
@@ -61,8 +65,10 @@ impl Procfile {
     /// The program, with the first process's command.
     pub(crate) fn applied_to(&self, mut program: Program) -> Program {
         let Some((name, command)) = self.processes.first() else { return program };
+        if self.has_development_server && program.run.first().is_some_and(|server| server == "gunicorn") {
+            program = program.note("note: gunicorn replaces the development server in the Procfile, whose debugger would be public");
         // Only Heroku has these servers.
-        if !command.run.iter().any(|word| word.contains("heroku-php-")) {
+        } else if !command.run.iter().any(|word| word.contains("heroku-php-")) {
             program.port = port::of_command(&command.run).or(program.port);
             program.run.clone_from(&command.run);
             program.site = None;
@@ -104,6 +110,14 @@ impl Procfile {
     }
 }
 
+fn is_development_server(run: &[String], folder: &Folder<'_>) -> bool {
+    match Vec::from_iter(run.iter().map(String::as_str))[..] {
+        ["flask", "run", ..] | ["python" | "python3", _, "runserver", ..] => true,
+        ["python" | "python3", file] => folder.read(file).is_some_and(|code| code.contains("app.run(")),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use crate::tests::check;
@@ -124,6 +138,14 @@ mod tests {
                     "[service.work]\nrun = [\"rq\", \"worker\"]\nport = false",
                     "[service.work.build]",
                 ],
+            ),
+            (
+                &[
+                    flask,
+                    ("app.py", "app = Flask('a')\nif is_main:\n    app.run(debug=True)"),
+                    ("Procfile", "web: python app.py"),
+                ],
+                &[r#"["gunicorn", "app:app""#, "replaces the development server"],
             ),
             (&[("Procfile", "web: a\npostdeploy: ./up")], &["release_command = [\"./up\"]", "!postdeploy"]),
             (&[("Procfile", "bot: ./bot")], &["[service.bot]", "port = false", "files = ", "!public"]),

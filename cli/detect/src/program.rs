@@ -209,10 +209,10 @@ impl Program {
         self.uses_own_sqlite() && self.sqlite_file.is_none() && !self.is_worker
     }
 
-    /// Whether its SQLite database is in a volume, and starts empty.
+    /// Whether its database is a server or in a volume, and starts empty.
     #[must_use]
-    pub fn has_new_sqlite_volume(&self) -> bool {
-        self.sqlite == Some(Sqlite::InVolume) && !self.has_sql_server()
+    pub fn has_new_database(&self) -> bool {
+        self.sqlite == Some(Sqlite::InVolume) || self.has_sql_server()
     }
 
     /// Whether its SQLite database is in a volume, and starts with the deployed file.

@@ -79,7 +79,7 @@ struct Module {
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let mut packages = Packages::read(folder);
     // A script beside a Node app.
-    if !packages.are_listed() && folder.has("package.json") {
+    if !packages.are_listed() && crate::node::server(folder).or_else(|| crate::node::site(folder)).is_some() {
         return None;
     }
     let sources = Sources::read(folder);
@@ -368,6 +368,7 @@ mod tests {
                 &[r#"["gunicorn", "app:app""#, "-r requirements.txt gunicorn\n"],
             ),
             (&[FLASK], &["pip install flask gunicorn"]),
+            (&[FLASK, ("package.json", r#"{"devDependencies":{"tailwindcss":"3"}}"#)], &["gunicorn"]),
             (&[FLASK, ("store/db.py", "import sqlite3")], &["to SQLite is lost"]),
             (
                 &[("app.py", "app = Flask('a')\nif __name__ == '__main__':\n    init_db()\n    app.run()")],

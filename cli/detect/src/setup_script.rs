@@ -6,9 +6,11 @@ use crate::program::{Program, quoted};
 use crate::sources::Sources;
 
 /// Words in the names of such scripts. Those that come first create tables more often than they only fill them.
-const NAME_WORDS: &[&str] = &["init", "setup", "create", "schema", "table", "migrat", "populate", "seed"];
+const NAME_WORDS: &[&str] =
+    &["init", "setup", "create", "schema", "table", "migrat", "sync", "populate", "seed"];
 /// How a script creates tables, in lower case.
-const SIGNS: &[&str] = &["create table", "executescript(", "schema.sql", "create_all(", "sequelize.sync("];
+const SIGNS: &[&str] =
+    &["create table", "executescript(", "schema.sql", "create_all(", "sequelize.sync(", ".synchronize("];
 /// How a module exports functions, so that running it may do nothing.
 const EXPORTS: &[&str] = &["module.exports", "\nexport "];
 
@@ -48,11 +50,11 @@ fn script<'s>(
     sources: &'s Sources,
     runtime: &str,
 ) -> Option<(&'s str, &'s str, String)> {
+    let has_sign = |code: &str| SIGNS.iter().any(|sign| code.to_ascii_lowercase().contains(sign));
+    let with_signs = Vec::from_iter(sources.files().filter(|(_, code)| has_sign(code)).map(|(path, _)| path));
     let scripts = sources.files().filter(|(path, code)| {
-        let text = code.to_ascii_lowercase();
-        rank(path).is_some()
-            && SIGNS.iter().any(|sign| text.contains(sign))
-            && is_standalone(path, code, sources)
+        let reaches = |other: &&str| other == path || code.contains(&format!("./{}.js", stem(other)));
+        rank(path).is_some() && with_signs.iter().any(reaches) && is_standalone(path, code, sources)
     });
     let ranked =
         scripts.filter_map(|(path, code)| Some((rank(path), path, code, runner(path, runtime, folder)?)));
@@ -146,6 +148,10 @@ mod tests {
             (&[node, app, ("db/init.js", "module.exports = 'CREATE TABLE a'")], &["!setup:"]),
             (&[node, app, ("db/queries.js", tables), ("seed.js", "INSERT INTO a")], &["!setup:"]),
             (&[node, app, ("migrations/1-create.js", tables)], &["!setup:"]),
+            (
+                &[node, app, ("db/init.js", "import './reset.js'"), ("db/reset.js", tables)],
+                &["node ./db/init.js"],
+            ),
             (&[node, app, ("seed.js", tables), (".env", "")], &["may reach another"]),
             (&[flask, ("init_db.py", "db.executescript(text)")], &["setup: python3 ./init_db.py"]),
             (&[flask, ("db.py", "@click.command('init-db')")], &["FLASK_APP='app:app' flask init-db"]),

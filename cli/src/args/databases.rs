@@ -30,6 +30,9 @@ pub(crate) struct AddArgs {
     /// Path of the manifest
     #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
     pub file: PathBuf,
+    /// Whether the app has no data elsewhere, which the database would lack.
+    #[arg(skip)]
+    pub has_no_other_data: bool,
 }
 
 /// The databases that `add`, `connect` and `db` know.

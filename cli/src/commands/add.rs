@@ -83,7 +83,7 @@ pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName
             names.join(", ")
         )));
     }
-    if variable == "DATABASE_URL" {
+    if variable == "DATABASE_URL" && !args.has_no_other_data {
         note_current_data(&manifest, &clients, detects);
     }
     note_hosts(&service, hosts.as_ref(), args.runtime.is_none() && args.image.is_none());

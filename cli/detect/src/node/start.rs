@@ -77,11 +77,13 @@ fn is_development_server(line: &str) -> bool {
     DEVELOPMENT_SERVERS.iter().any(|start| words.starts_with(&Vec::from_iter(start.split(' '))))
 }
 
-/// The `dev` script, if it only runs a file of TypeScript and watches that. Without the watcher, it serves in production too.
+/// The `dev` script, if it only runs a file, and perhaps watches that. Without the watcher, it serves in production too.
 pub(super) fn watching_script<'p>(package: &'p Package<'_>) -> Option<&'p str> {
-    package
-        .script("dev")
-        .filter(|line| matches!(words(line)[..], ["tsx", "watch", _]) && line.starts_with("tsx"))
+    package.script("dev").filter(|line| match Vec::from_iter(line.split_whitespace())[..] {
+        ["tsx", "watch", _] | ["node", "--watch", _] | ["tsx" | "ts-node" | "node", _] => true,
+        ["nodemon", file] => file.ends_with(".js"),
+        _ => false,
+    })
 }
 
 /// The subfolder whose package the `start` script may run.
@@ -167,6 +169,10 @@ mod tests {
                     ("api/package.json", r#"{"dependencies":{"pg":"8"}}"#),
                 ],
                 &["Postgres"],
+            ),
+            (
+                &[package(r#"{"scripts":{"dev":"nodemon api/main.js"},"dependencies":{"express":"5"}}"#)],
+                &[r#"["node", "api/main.js"]"#],
             ),
             (&[package(nested)], &["static = \"dist\""]),
             (&[package(r#"{"scripts":{"start":"vite build && node a.js"}}"#)], &["node a.js"]),

@@ -314,6 +314,7 @@ impl Draft {
             runtime: None,
             image: None,
             file,
+            has_no_other_data: true,
         }
     }
 
@@ -338,10 +339,9 @@ impl Draft {
         }
         let programs = || self.project.services.iter().map(|service| &service.program);
         let is_deployed = programs().any(detect::Program::deploys_sqlite_file);
-        let has_volume =
-            programs().any(detect::Program::has_new_sqlite_volume) || !own.with_sqlite.is_empty();
-        notes.extend(local_database(&self.folder).filter(|_| !is_deployed).map(|name| match has_volume {
-            true => format!("note: the data in {name} is not copied into the volume"),
+        let is_new = programs().any(detect::Program::has_new_database) || !own.with_sqlite.is_empty();
+        notes.extend(local_database(&self.folder).filter(|_| !is_deployed).map(|name| match is_new {
+            true => format!("note: the data in {name} is not copied into the app's new database"),
             false => format!(
                 "warning: what an instance writes to {name} is lost when it is replaced: keep the database in a `[[service.NAME.volume]]`"
             ),

@@ -188,9 +188,13 @@ async fn add_database(database: Database, deployed: &DeployedApp, global: &Globa
     });
     let region = running.and_then(|spec| spec.regions.keys().next().cloned());
     let (name, variable, clients, image, file) = (None, None, Vec::new(), None, FILE.into());
-    add::add(&AddArgs { database, name, region, variable, clients, runtime, image, file }, global)
-        .await
-        .map(drop)
+    let has_no_other_data = deployed.services.is_empty() || running.is_some();
+    add::add(
+        &AddArgs { database, name, region, variable, clients, runtime, image, file, has_no_other_data },
+        global,
+    )
+    .await
+    .map(drop)
 }
 
 impl From<SourceDatabase> for Database {
