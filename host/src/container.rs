@@ -359,6 +359,14 @@ impl Containers {
         self.kept.sweep(|| self.engine(), unused_kept).await;
     }
 
+    /// Kills the container of an instance, if that still runs.
+    pub(crate) async fn kill(&self, name: &str) {
+        let Ok(engine) = self.engine() else { return };
+        if let Err(error) = engine.kill(name).await {
+            tracing::debug!(name, %error, "a container was not killed");
+        }
+    }
+
     /// Removes the container of an instance, if there is one.
     pub(crate) async fn remove(&self, name: &str) {
         let Ok(engine) = self.engine() else { return };

@@ -119,8 +119,7 @@ impl ContainerShim<'_> {
         loop {
             disk::exceeded(&self.engine, name, facts, limit).await;
             *is_over = true;
-            let _gone =
-                self.engine.ask(Method::POST, &format!("/containers/{name}/kill?signal=SIGKILL"), None).await;
+            let _gone = self.engine.kill(name).await;
         }
     }
 

@@ -227,6 +227,11 @@ impl Engine {
         }
     }
 
+    /// Kills a container's processes. Its files stay.
+    pub(crate) async fn kill(&self, container: &str) -> Result<(), EngineError> {
+        self.ask(Method::POST, &format!("/containers/{container}/kill?signal=SIGKILL"), None).await.map(drop)
+    }
+
     pub(super) fn broken(&self, cause: &str) -> EngineError {
         EngineError::Away { socket: self.socket.clone(), cause: cause.to_owned() }
     }

@@ -98,7 +98,12 @@ impl DiskMonitor {
         {
             tracing::warn!(%instance, %cause, "the files of a program could not be removed");
         }
-        eviction.inspect(|_| self.eviction_end.notify_waiters()).map(|(_, cause)| cause)
+        eviction.map(|(_, cause)| cause)
+    }
+
+    /// Notes that the files of the evicted program are gone, those of its container too.
+    pub(crate) fn end_eviction(&self) {
+        self.eviction_end.notify_waiters();
     }
 
     pub(crate) fn publish(&self, writers: &[(InstanceRecord, u64)], volumes: &[VolumeUsage]) {

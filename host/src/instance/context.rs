@@ -15,6 +15,7 @@ use crate::network::identity::NetworkIdentity;
 use crate::ports::Ports;
 use crate::process::Process;
 use crate::region::Region;
+use crate::runtime_class::RuntimeClass;
 use crate::sandbox::Sandboxes;
 use crate::secrets::SecretFetcher;
 use crate::sidecars::Sidecars;
@@ -82,7 +83,10 @@ impl HostContext {
         {
             process.signal(Signal::KILL);
         }
-        self.remove_container(instance).await;
+        // The instance removes its container once it has retained the data there.
+        if instance.runtime_class() == RuntimeClass::Container {
+            self.runtime.containers.kill(&container::name(&instance.instance)).await;
+        }
     }
 
     /// Removes the container that an instance may have, with its processes.

@@ -250,6 +250,7 @@ impl Instance {
             self.append_output(format!("atoll: a process was killed: {oom_kill}\n")).await;
         }
         if let Some(cause) = eviction {
+            self.context.storage.disk.end_eviction();
             oom_kill.clear();
             tail.push_str(&format!("\natoll: {cause}\n"));
             self.append_output(format!("atoll: {cause}\n")).await;

@@ -143,3 +143,20 @@ fn postgresql_gets_its_volume_later() {
     let _deleted = atoll(&["delete", "bank", "--yes"]);
     wait_until("no container is left", Duration::from_secs(60), || engine.containers().is_empty());
 }
+
+#[test]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
+fn a_container_that_its_host_kills_has_its_data_retained() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let platform = Platform::start(engine.options(&["cdg"]));
+    let manifest = "manifest = 2\napp = 'album'\nregions.cdg.min = 1\n[service.web]\nimage = 'redis:8'\nport = false\n\
+                    run = ['sleep', '600']\nvolume = [{ name = 'logs', size = '10MiB' }]\n";
+    platform.deploy(&platform.manifest("album", manifest));
+    let script = "mkdir /uploads; echo a-picture >/uploads/one; head -c 40M /dev/zero >$VOLUME_LOGS/log";
+    let _may_be_killed = platform.atoll().run(&["exec", "album/web", "--", "sh", "-c", script]);
+    let is_retained = || platform.atoll().run(&["volumes", "retained", "album"]).stdout.contains("/uploads/");
+    wait_until("its uploads are retained", Duration::from_secs(120), is_retained);
+    let _deleted = platform.atoll().run(&["delete", "album", "--yes"]).expect_code(0);
+    wait_until("no container is left", Duration::from_secs(60), || engine.containers().is_empty());
+}
