@@ -145,11 +145,7 @@ impl Builds {
             }
         };
         let full = async {
-            let is_below = |bytes| DiskSpace::of(&job.folder).is_ok_and(|disk| disk.free_bytes < bytes);
-            // A small build is not what fills the disk, and the end of a large one beside it frees the room.
-            while !(is_below(self.keep_free_bytes / 4)
-                || (is_below(self.floor_bytes) && self.measure(job).await > self.keep_free_bytes / 2))
-            {
+            while !self.fills_disk(job).await {
                 tokio::time::sleep(FREE_SPACE_INTERVAL).await;
             }
             BuildError::DiskFull
@@ -164,6 +160,15 @@ impl Builds {
         tokio::time::timeout(Duration::from_millis(timeout_ms), disk)
             .await
             .unwrap_or(BuildError::Time(timeout_ms))
+    }
+
+    async fn fills_disk(&self, job: &BuildJob) -> bool {
+        let pending = self.caches.pending_bytes(&job.order) + ephemeral::image(&job.folder).pending_bytes();
+        let Ok(disk) = DiskSpace::of(&job.folder) else { return false };
+        let free_bytes = disk.free_bytes.saturating_sub(pending);
+        // A small build is not what fills the disk, and the end of a large one beside it frees the room.
+        free_bytes < self.keep_free_bytes / 4
+            || (free_bytes < self.floor_bytes && self.measure(job).await + pending > self.keep_free_bytes / 2)
     }
 
     async fn measure(&self, job: &BuildJob) -> u64 {

@@ -71,6 +71,11 @@ impl BuildCaches {
         [IMAGES, COMMANDS].map(|folder| DiskImage::at(self.root.join(name).join(folder)))
     }
 
+    /// The [pending bytes](DiskImage::pending_bytes) of an app's cache.
+    pub(super) fn pending_bytes(&self, order: &BuildOrder) -> u64 {
+        self.images(&order.cache).iter().map(DiskImage::pending_bytes).sum()
+    }
+
     /// Measures an app's cache, and notes its size and its use.
     pub(super) fn measure(&self, order: &BuildOrder) -> u64 {
         let folder = self.root.join(&order.cache);

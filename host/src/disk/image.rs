@@ -82,6 +82,15 @@ impl DiskImage {
         self.file.metadata().ok().map(|file| file.blocks() * 512)
     }
 
+    /// The bytes that its programs have written, and that take the host's space only when the kernel writes them back.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        let allocated = self.allocated_bytes().filter(|_| is_mount_point(&self.folder));
+        let pending = allocated.zip(rustix::fs::statvfs(&self.folder).ok()).map(|(allocated, disk)| {
+            disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize).saturating_sub(allocated)
+        });
+        pending.unwrap_or(0)
+    }
+
     /// Whether the host could not add its own files. Unlike blocks, inodes have no reserve for root.
     pub(crate) fn lacks_inodes(&self) -> bool {
         self.exists() && rustix::fs::statvfs(&self.folder).is_ok_and(|disk| disk.f_ffree < 2)
