@@ -314,7 +314,17 @@ impl Instance {
         self.saved.spec.mounted_volumes().map(|volume| (volume.variable(), path(&volume))).collect()
     }
 
-    pub(super) fn stable_volume_path(&self, volume: &Volume) -> Option<PathBuf> {
+    /// A volume's folder, with each further path at which its sandbox has it. After a restore, that includes the path of the
+    /// first volumes, which the program may have stored under `manifest = 1`.
+    pub(super) fn volume_aliases(&self, volume: &Volume) -> Vec<(PathBuf, PathBuf)> {
+        let Some(stable) = self.stable_volume_path(volume) else { return Vec::new() };
+        let folder = self.volume_folder(volume);
+        let first =
+            self.saved.inherited_hostname.iter().map(|set| self.context.storage.volumes.path(set, volume));
+        first.filter(|path| *path != folder).chain([stable]).map(|alias| (folder.clone(), alias)).collect()
+    }
+
+    fn stable_volume_path(&self, volume: &Volume) -> Option<PathBuf> {
         self.context.runtime.sandboxes.stable_volume_path(&self.saved.spec, volume)
     }
 

@@ -139,11 +139,7 @@ impl Instance {
                 .chain(cache)
                 .collect(),
             mounts: self.volume_mounts(),
-            aliases: saved
-                .spec
-                .mounted_volumes()
-                .filter_map(|volume| Some((self.volume_folder(&volume), self.stable_volume_path(&volume)?)))
-                .collect(),
+            aliases: saved.spec.mounted_volumes().flat_map(|volume| self.volume_aliases(&volume)).collect(),
             home: self.context.runtime.sandboxes.stable_working_dir(&saved.spec),
             tool: saved.build.as_ref().map(|_| self.context.runtime.launcher.clone()),
             resources: self.resources(),

@@ -179,3 +179,23 @@ fn a_volume_within_the_app_keeps_its_absolute_path() {
     let _done = platform.atoll().run(&["restart", "album/web"]).expect_code(0);
     assert_eq!(inside("cat $(cat ~/media/index) $VOLUME_MEDIA/one"), "picture\n".repeat(3));
 }
+
+#[test]
+fn a_path_from_before_a_conversion_outlasts_restores() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
+    let manifest = "app = 'album'\nregions.cdg.min = 1\n[service.web]\nrun = ['sleep', '600']\nfiles = ['atoll.toml']\n\
+                    port = false\nvolume = [{ name = 'data' }]\n";
+    let atoll = |arguments: &[&str]| platform.atoll().run(arguments).expect_code(0).stdout;
+    let inside = |script| atoll(&["exec", "album/web", "--", "sh", "-c", script]);
+    platform.deploy(&platform.manifest("album", &format!("manifest = 1\n{manifest}")));
+    inside("echo first >$VOLUME_DATA/one; echo $VOLUME_DATA/one >$VOLUME_DATA/index");
+    platform.deploy(&platform.manifest("album", &format!("manifest = 2\n{manifest}")));
+    atoll(&["backups", "create", "album/web"]);
+    let backups = platform.api("/v1/backups?app=album");
+    for _ in 0..2 {
+        inside("echo second >$VOLUME_DATA/one");
+        atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]);
+        assert_eq!(inside("cat $(cat $VOLUME_DATA/index)"), "first\n");
+    }
+}
