@@ -26,6 +26,9 @@ pub(crate) fn of_deploy(
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
     let is_replaced = |name: &ServiceName| replaced.iter().any(|one| one.service.cluster.service == *name);
     warnings.extend(super::sentinel::warnings(&app.services, is_replaced));
+    let present = change.list::<Service>(&format!("{org}/{}/", app.app));
+    let is_new = |name: &ServiceName| present.iter().all(|one| one.cluster.service != *name);
+    warnings.extend(super::sentinel::warning_for_new(&app.services, is_new));
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));

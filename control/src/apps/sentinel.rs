@@ -134,9 +134,17 @@ fn unprotected_warning(
     let (name, _) = members.into_iter().filter(|_| is_group).find(is_exposed)?;
     Some(format!(
         "`{name}` may be one of several Redis servers that replicate, and no Sentinel was recognized. If one watches it, \
-         replacing it can lose writes: let the Sentinels listen on port {SENTINEL_PORT}, or name them `sentinel-1` and so on. \
-         If none does, `rejoin_time = \"0s\"` says so"
+         replacing it can lose writes: give the Sentinels the port {SENTINEL_PORT}, or names such as `sentinel-1`. For one \
+         in its container, a Compose file needs `expose: [{REDIS_PORT}, {SENTINEL_PORT}]`. If none does, `rejoin_time = \"0s\"` says so"
     ))
+}
+
+/// The warning for the services that a deploy adds. At their first replacement, it would come too late.
+pub(crate) fn warning_for_new(
+    services: &BTreeMap<ServiceName, ServiceSpec>,
+    is_new: impl Fn(&ServiceName) -> bool,
+) -> Option<String> {
+    unprotected_warning(services, is_new).filter(|_| unrecognized_warning(services).is_none())
 }
 
 /// The warnings for a change that replaces these services of an app.
@@ -284,6 +292,8 @@ mod tests {
             let all = warnings(&app.services, |_| true).concat();
             assert!(all.contains(warning) && all.is_empty() == warning.is_empty(), "{keys}: {all}");
             assert!(warnings(&app.services, |_| false).is_empty(), "{keys}");
+            let at_first = warning_for_new(&app.services, |_| true);
+            assert_eq!(at_first, Some(all).filter(|all| rejoin_ms.is_none() && !all.is_empty()), "{keys}");
         }
     }
 
