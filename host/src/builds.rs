@@ -59,7 +59,9 @@ pub(crate) enum BuildError {
         format_size(*.0)
     )]
     Quota(u64),
-    #[error("the host's disk is full")]
+    #[error(
+        "the host's disk is too full for it: ask the operator to make room, which `atoll doctor` helps to find"
+    )]
     DiskFull,
     #[error("it needed more than {} of memory, the host's limit (`host.builds.memory_bytes`)", format_size(*.0))]
     Memory(u64),

@@ -101,6 +101,10 @@ impl DiskMonitor {
         eviction.map(|(_, cause)| cause)
     }
 
+    pub(crate) fn is_evicting(&self, instance: &InstanceId) -> bool {
+        self.state().eviction.as_ref().is_some_and(|(victim, _)| victim == instance)
+    }
+
     /// Notes that the files of the evicted program are gone, those of its container too.
     pub(crate) fn end_eviction(&self) {
         self.eviction_end.notify_waiters();

@@ -18,6 +18,7 @@ use atoll_process::clock::unix_ms;
 use atoll_process::files::{private_dir, write_atomic};
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,8 @@ pub(crate) struct RetentionRequest {
     pub data_paths: Vec<String>,
     /// Files that don't look like data. They are kept without a word, as far as they are small.
     pub other_files: Vec<String>,
+    /// Whether the run's end frees much of the disk.
+    pub is_eviction: bool,
 }
 
 /// The archives of a host. Clones share them.
@@ -86,21 +89,31 @@ impl Retention {
             return Vec::new();
         }
         let (mut paths, mut notes, mut total) = (Vec::<String>::new(), Vec::new(), 0);
+        let mut seen = BTreeSet::new();
         let claimed = request.claimed_paths.iter().map(|path| (path, u64::MAX));
         for (path, limit) in claimed.chain(request.data_paths.iter().map(|path| (path, UNCLAIMED_BYTES_MAX)))
         {
-            if paths.iter().any(|kept| Path::new(path).starts_with(kept)) {
+            if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
                 continue;
             }
             match measure(&request.folders, path.as_ref())
-                .and_then(|usage| self.admit(usage.bytes, total, limit))
+                .and_then(|usage| self.admit(usage.bytes, total, limit, request.is_eviction))
             {
                 Ok(0) => {}
                 Ok(bytes) => {
                     total += bytes;
                     paths.push(path.clone());
                 }
-                Err(cause) => notes.push(format!("`{path}` is lost, and could not be retained: {cause}")),
+                Err(cause) => {
+                    // Without its log, a SQLite database is outdated, or has no tables at all.
+                    let database = paths.iter().find(|kept| with_journals(kept, true).contains(path));
+                    let effect = database
+                        .map(|database| format!(". The retained `{database}` is incomplete without it"));
+                    notes.push(format!(
+                        "`{path}` is lost, and could not be retained: {cause}{}",
+                        effect.unwrap_or_default()
+                    ));
+                }
             }
         }
         let others = self.other_files(request, &paths, total);
@@ -135,13 +148,14 @@ impl Retention {
         }
     }
 
-    fn admit(&self, bytes: u64, total: u64, limit: u64) -> io::Result<u64> {
+    fn admit(&self, bytes: u64, total: u64, limit: u64, is_eviction: bool) -> io::Result<u64> {
+        let is_small = total.saturating_add(bytes) <= SMALL_BYTES_MAX;
         match bytes {
             0 => Ok(0),
             _ if bytes > limit => Err(io::Error::other(format!("it is larger than {}", format_size(limit)))),
-            _ if total.saturating_add(bytes) <= SMALL_BYTES_MAX => {
-                self.check_room_in(bytes, 8).map(|()| bytes)
-            }
+            // Even a disk that is full for apps usually has blocks that are reserved for root.
+            _ if is_small && is_eviction => private_dir(&self.folder).map(|()| bytes),
+            _ if is_small => self.check_room_in(total + bytes, 8).map(|()| bytes),
             _ => self.check_room(total.saturating_add(bytes)).map(|()| bytes),
         }
     }

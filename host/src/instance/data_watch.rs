@@ -121,6 +121,7 @@ impl Instance {
             // An image declares these as `VOLUME`, whatever their files look like.
             data_paths: self.saved.ephemeral_paths.clone(),
             other_files: Vec::new(),
+            is_eviction: self.context.storage.disk.is_evicting(&self.saved.instance),
         };
         let found = std::mem::take(&mut self.inputs.data).found;
         Some(FinalSearch {
