@@ -35,8 +35,12 @@ pub(super) fn check(
         if !revision.spec.network_identity && current.is_some_and(|current| current.spec.network_identity) {
             warnings.push(format!(
                 "revision {} of {name} has no network identity: its callers come from 127.0.0.1 again, which many \
-                 servers trust, and its hostname changes",
-                revision.number
+                 servers trust, and its hostname changes{}",
+                revision.number,
+                match revision.spec.image.is_none() && !revision.spec.volumes.is_empty() {
+                    true => ". So does the path of its volumes, so absolute paths that it has stored stop working",
+                    false => "",
+                }
             ));
         }
         let present =
