@@ -32,10 +32,9 @@ mod write;
 pub use connection::ConnectionSettings;
 pub use connection_part::ConnectionPart;
 pub use folder::Repository;
-pub use program::{Database, GeneratedFile, Program, RequiredVariable, Site};
+pub use program::{Database, GeneratedFile, Program, RequiredVariable, SetupScript, Site};
 pub use project::{Project, Service};
 pub use schema::Schema;
-pub use setup_script::SetupScript;
 pub use warnings::warnings;
 
 use folder::Folder;

@@ -145,15 +145,27 @@ pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
     }
     package.script("build").filter(|_| !lacks_adapter(folder) && renderer(folder).is_none())?;
     let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
-    let named = config(folder, tool).and_then(|code| {
-        let name = code.split_once("outDir")?.1.strip_prefix(':')?.trim_start().strip_prefix(['"', '\''])?;
-        Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
-    });
+    let named = match *tool {
+        "@11ty/eleventy" => eleventy_output(folder),
+        _ => config(folder, tool).and_then(|code| folder_setting(&code, "outDir")),
+    };
     let output = named
         .or_else(|| angular_output(folder))
         .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
     let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
     Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+/// The folder that a configuration gives to a key.
+fn folder_setting(code: &str, key: &str) -> Option<String> {
+    let name = code.split_once(&format!("{key}:"))?.1.trim_start().strip_prefix(['"', '\''])?;
+    Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
+}
+
+/// Plugins have a key `output` too, so only that of `dir` counts.
+fn eleventy_output(folder: &Folder<'_>) -> Option<String> {
+    let code = config(folder, "eleventy").or_else(|| folder.read(".eleventy.js"))?;
+    folder_setting(code.rsplit_once("dir:")?.1.split('}').next()?, "output")
 }
 
 /// VitePress builds below the folder that its command names. Beside another build, it is only that project's manual.
@@ -374,6 +386,16 @@ mod tests {
             ),
             (&[package(r#"{"dependencies":{"puppeteer":"24"}}"#), ("app.js", "")], &["needs a browser"]),
             (&[package("{}"), ("app.js", ""), ("mise.toml", "[tools]\nnode = '24'")], &["node = \"24\""]),
+            (
+                &[
+                    package(r#"{"scripts":{"build":"eleventy"},"dependencies":{"@11ty/eleventy":"3"}}"#),
+                    (
+                        ".eleventy.js",
+                        "add({ output: 'a' }); return { dir: { input: 'src', output: 'public' } }",
+                    ),
+                ],
+                &["static = \"public\""],
+            ),
             (&[vite, ("vite.config.ts", "build: { outDir: './www' }")], &["static = \"www\""]),
             (
                 &[package(

@@ -1,7 +1,6 @@
 //! What a provider finds out about a program.
 
 use crate::folder::join;
-use crate::setup_script::SetupScript;
 use atoll_import::{PROGRAM_FILES, in_folder, literal};
 use atoll_manifest::Build;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +85,19 @@ impl fmt::Display for RequiredVariable {
         let separator = if description.is_empty() { "" } else { ": " };
         write!(f, "{source} requires {name}{separator}{description}")
     }
+}
+
+/// A command for an empty database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SetupScript {
+    /// The file that it runs, relative to the program's folder.
+    pub path: String,
+    /// A line for a shell in the instance.
+    pub command: String,
+    /// Whether the repository may name a database elsewhere, whose tables it would then drop.
+    pub may_reach_other_database: bool,
+    /// Whether it may create accounts, whose passwords every reader of the repository knows.
+    pub has_accounts: bool,
 }
 
 /// A static site.

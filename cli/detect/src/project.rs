@@ -2,7 +2,6 @@
 
 use crate::folder::join;
 use crate::program::{DATABASE_VOLUME, Database, GeneratedFile, Program, Sqlite, quoted};
-use crate::setup_script::SetupScript;
 use atoll_import::shell_line;
 use atoll_manifest::Build;
 use std::collections::BTreeSet;
@@ -31,15 +30,20 @@ pub struct Service {
 }
 
 impl Service {
+    /// The command with which the user runs its setup script.
+    #[must_use]
+    pub fn setup_command(&self) -> Option<String> {
+        let script = self.program.setup_script.as_ref()?;
+        Some(format!("atoll exec {} -- sh -c {}", self.name, quoted(&script.command)))
+    }
+
     /// The warning for a setup script that has not run.
     #[must_use]
     pub fn setup_warning(&self) -> Option<String> {
-        let SetupScript { path, command, .. } = self.program.setup_script.as_ref()?;
+        let (path, command) = (&self.program.setup_script.as_ref()?.path, self.setup_command()?);
         Some(format!(
             "warning: {path} creates the app's tables, and is not run. It may drop existing ones; for an empty database, run \
-             `atoll exec {} -- sh -c {}`",
-            self.name,
-            quoted(command)
+             `{command}`"
         ))
     }
 

@@ -83,15 +83,19 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         return None;
     }
     let sources = Sources::read(folder);
-    let imported = if packages.are_listed() { Vec::new() } else { imports::packages(&sources) };
+    let mut imported = imports::packages(&sources);
+    // A driver that is not listed is usually for an optional database.
+    let is_driver = |name: &&str| DRIVERS.iter().any(|(_, names)| names.contains(name));
+    imported.retain(|name| {
+        !packages.has(name) && (!packages.are_listed() || (packages.is_for_pip() && !is_driver(name)))
+    });
     imported.iter().for_each(|name| packages.require(name));
     let program = django::detect(folder, &sources, &mut packages).or_else(|| program(folder, &mut packages));
     let mut program = program.or_else(|| packages.are_listed().then(|| Program::new("Python")))?;
     if !imported.is_empty() {
-        program = program.note(
-            "note: the project lists no packages, so the build installs the newest of those that it is known to import: \
-             check `install` in atoll.toml",
-        );
+        let names = imported.join(", ");
+        program = program
+            .note(format!("note: the build also installs {names}, which the project uses and does not list"));
     }
     // A committed file may have their values.
     let fields = sources.files().flat_map(|(_, code)| sources::settings_fields(code));

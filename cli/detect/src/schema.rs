@@ -77,7 +77,7 @@ fn sql_files(root: &Folder<'_>) -> Option<Vec<(String, String)>> {
     };
     let mut files = Vec::new();
     for path in root.paths(SKIPPED) {
-        let places = Vec::from_iter(Path::new(&path).ancestors().filter(|place| *place != ""));
+        let places = Vec::from_iter(Path::new(&path).ancestors().filter(|place| !place.is_empty()));
         if places.iter().skip(1).any(|folder| is_ignored(folder)) {
             continue;
         }

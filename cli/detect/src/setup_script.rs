@@ -2,7 +2,7 @@
 //! be a release command.
 
 use crate::folder::Folder;
-use crate::program::{Program, quoted};
+use crate::program::{Program, SetupScript, quoted};
 use crate::sources::Sources;
 
 /// Words in the names of such scripts. Those that come first create tables more often than they only fill them.
@@ -13,19 +13,6 @@ const SIGNS: &[&str] =
     &["create table", "executescript(", "schema.sql", "create_all(", "sequelize.sync(", ".synchronize("];
 /// How a module exports functions, so that running it may do nothing.
 const EXPORTS: &[&str] = &["module.exports", "\nexport "];
-
-/// A command for an empty database.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetupScript {
-    /// The file that it runs, relative to the program's folder.
-    pub path: String,
-    /// A line for a shell in the instance.
-    pub command: String,
-    /// Whether the repository may name a database elsewhere, whose tables it would then drop.
-    pub may_reach_other_database: bool,
-    /// Whether it may create accounts, whose passwords every reader of the repository knows.
-    pub has_accounts: bool,
-}
 
 pub(crate) fn detect(folder: &Folder<'_>, program: &Program) -> Option<SetupScript> {
     if !program.release_command.is_empty() || program.site.is_some() {

@@ -80,8 +80,8 @@ async fn deploy_new_app(
         first.with_script.take_if(|_| script.is_none());
         deploy_until_port_fits(args, is_detected, global).await?;
         if let Some(script) = script {
-            script.run(global).await?;
             first.with_script = None;
+            script.run(global).await?;
         }
         // Some apps create their database at the first request.
         check(None, global).await?;

@@ -1,7 +1,8 @@
-//! Infers the packages of a project that lists none. Only well-known ones count: on PyPI, anybody may have registered the
+//! Infers the packages that a project uses. Only well-known ones count: on PyPI, anybody may have registered the
 //! name of a module.
 
 use crate::sources::Sources;
+use std::collections::BTreeSet;
 
 /// Packages that are named as their module, with `-` for `_`.
 const NAMED_AS_MODULE: &[&str] = &[
@@ -82,7 +83,8 @@ pub(super) fn packages(sources: &Sources) -> Vec<&'static str> {
     let of_names = NAMED_AS_MODULE.iter().copied().filter(|name| is_used(&name.replace('-', "_")));
     let of_modules = MODULES.iter().filter(|(module, _)| is_used(module));
     let of_features = FEATURES.iter().filter(|(sign, _)| sources.contain(sign));
-    of_names.chain(of_modules.chain(of_features).map(|(_, package)| *package)).collect()
+    let all = of_names.chain(of_modules.chain(of_features).map(|(_, package)| *package));
+    BTreeSet::from_iter(all).into_iter().collect()
 }
 
 /// The module that a line imports, or lists as Django's settings do.
@@ -99,11 +101,15 @@ mod tests {
     use crate::tests::check;
 
     #[test]
-    fn only_a_project_without_a_list_gets_the_known_packages_that_it_imports() {
+    fn a_project_without_a_lock_file_gets_the_known_packages_that_it_imports() {
         let code = "from flask_login import a\nimport helpers\nfrom PIL.Image import b\nimport jwt_tools\napp = Flask('a')";
         check(&[
-            (&[("app.py", code)], &["pip install flask-login pillow flask gunicorn\n", "lists no packages"]),
-            (&[("app.py", code), ("requirement.txt", "flask")], &["-r requirement.txt gunicorn\n"]),
+            (&[("app.py", code)], &["pip install flask-login pillow flask gunicorn\n", "does not list"]),
+            (
+                &[("app.py", code), ("requirement.txt", "flask\nPillow")],
+                &["-r requirement.txt flask-login gunicorn\n"],
+            ),
+            (&[("app.py", code), ("pyproject.toml", ""), ("uv.lock", "")], &["!flask-login"]),
         ]);
     }
 }

@@ -100,6 +100,11 @@ impl Packages {
         self.installer.is_some()
     }
 
+    /// Whether they are in a plain list, which is often out of date. A lock file has all that the project was run with.
+    pub(super) const fn is_for_pip(&self) -> bool {
+        matches!(self.installer, Some(Installer::Pip(_)))
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.names.contains(name)
     }

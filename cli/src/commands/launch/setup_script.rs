@@ -17,7 +17,7 @@ const TIMEOUT_SECONDS: &str = "60";
 
 /// A script that is to run after the app's first deploy.
 pub(super) struct PendingScript {
-    service: String,
+    service: Service,
     script: SetupScript,
     /// The database server, as `APP/SERVICE`. Without one, the tables are in the new instance's own SQLite file.
     database: Option<String>,
@@ -27,7 +27,7 @@ impl PendingScript {
     /// Deploys the database alone, before the app can create any table. `None` if the script might find data.
     pub(super) async fn prepare(of: &Service, args: &DeployArgs, global: &Global) -> Outcome<Option<Self>> {
         let Some(script) = of.program.setup_script.clone() else { return Ok(None) };
-        let (manifest, service) = (deploy::parse_manifest(Path::new(FILE))?, of.name.clone());
+        let (manifest, service) = (deploy::parse_manifest(Path::new(FILE))?, of.clone());
         // The app's variables take precedence over the manifest's.
         let names = env::names(&api(global)?, manifest.app.as_str()).await?;
         let is_setting = |name: &String| {
@@ -56,7 +56,7 @@ impl PendingScript {
         out::note(&format!("running {path} once, to create the tables"));
         let command =
             ["timeout", TIMEOUT_SECONDS, "sh", "-c", &self.script.command].map(str::to_owned).into();
-        let (api, service) = (api(global)?, (app.as_str(), self.service.as_str()));
+        let (api, service) = (api(global)?, (app.as_str(), self.service.name.as_str()));
         let (exit, lines) = remote_command::run(&api, service, command, None, Output::Messages).await?;
         let has_succeeded = (exit.status, exit.signal) == (0, 0);
         let count = match &self.database {
@@ -67,7 +67,10 @@ impl PendingScript {
         if count.map_or(!has_succeeded, |count| count == 0) {
             return Err(Failure::failed(format!("{app} is deployed, but {path} has not created its tables"))
                 .details(lines)
-                .fix("correct the cause, and run the script as the warning says"));
+                .fix(out::harmless(&format!(
+                    "correct the cause, and run `{}`",
+                    self.service.setup_command().unwrap_or_default()
+                ))));
         }
         lines.iter().for_each(|line| out::note(&format!("  {line}")));
         if !has_succeeded {
