@@ -296,7 +296,7 @@ impl Inbound {
     async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
-        let (source, carried, port) =
+        let (source, carried, mut port) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
         let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
         match carried {
@@ -305,6 +305,15 @@ impl Inbound {
                 return Ok(boxed(|| self.query_port(from, port, is_udp)).await);
             }
             PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
+        }
+        if carried != PayloadKind::Http && port == InboundPort::Main {
+            let called = access::port_by_number(&head.headers, &source, &self.serving.borrow());
+            // Where nothing listens at the new number, the former main port serves until its instance is replaced.
+            if let Some((called, _)) = called.filter(|(called, _)| *called != port)
+                && boxed(|| self.listens_at(from, called, carried == PayloadKind::Datagrams)).await
+            {
+                port = called;
+            }
         }
         let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
         let is_connection = carried != PayloadKind::Http || upgrade.is_some();
@@ -424,19 +433,22 @@ impl Inbound {
         }
     }
 
+    async fn listens_at(&self, from: Ipv4Addr, port: InboundPort, is_udp: bool) -> bool {
+        match port {
+            _ if !is_udp => self.probe(from, port).await.is_ok(),
+            InboundPort::Undeclared { number, .. } => {
+                let network = self.serving.borrow().network.clone();
+                network.is_some_and(|network| network.udp_binding(number) == PortBinding::Open)
+            }
+            InboundPort::Main | InboundPort::Named(_) => true,
+        }
+    }
+
     /// Answers 200 if the program listens at an undeclared port that is not its main one, and otherwise 204.
     async fn query_port(&self, from: Ipv4Addr, port: InboundPort, is_udp: bool) -> Response<Body> {
-        let (main, network) = {
-            let serving = self.serving.borrow();
-            (serving.address.map(|address| address.port()), serving.network.clone())
-        };
-        let is_open = match port {
-            InboundPort::Undeclared { number, .. } if main != Some(number) => match is_udp {
-                true => network.is_some_and(|network| network.udp_binding(number) == PortBinding::Open),
-                false => self.probe(from, port).await.is_ok(),
-            },
-            _ => false,
-        };
+        let main = self.serving.borrow().address.map(|address| address.port());
+        let is_open = matches!(port, InboundPort::Undeclared { number, .. } if main != Some(number))
+            && self.listens_at(from, port, is_udp).await;
         let mut response = Response::new(Body::empty());
         *response.status_mut() = if is_open { StatusCode::OK } else { StatusCode::NO_CONTENT };
         response

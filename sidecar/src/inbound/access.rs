@@ -76,7 +76,8 @@ pub(super) fn authorize_request(
     let (port, protocol) = match head.headers.get(headers::PORT) {
         None => (InboundPort::Main, serving.protocol),
         Some(asked) => {
-            match asked.to_str().ok().and_then(|asked| further_port(asked, carried, &source, serving)) {
+            let named = asked.to_str().ok().and_then(|asked| further_port(asked, carried, &source, serving));
+            match named.or_else(|| port_by_number(&head.headers, &source, serving)) {
                 Some(found) => found,
                 None if matches!(carried, PayloadKind::PortQuery { .. }) => {
                     (InboundPort::Main, serving.protocol)
@@ -127,6 +128,26 @@ pub(super) fn authorize_request(
 /// Whether rules that list requests apply. They are about declared ports.
 pub(super) fn is_request(payload: PayloadKind, port: InboundPort) -> bool {
     payload == PayloadKind::Http && !matches!(port, InboundPort::Undeclared { .. })
+}
+
+/// The instance's own port with the number that a service of its app has called, whatever that is in other revisions.
+pub(super) fn port_by_number(
+    fields: &HeaderMap,
+    source: &Source,
+    serving: &InboundConfig,
+) -> Option<(InboundPort, Protocol)> {
+    let text = fields.get(headers::PORT_NUMBER)?.to_str().ok()?;
+    let undeclared @ (InboundPort::Undeclared { number, .. }, _) =
+        further_port(text, PayloadKind::Bytes, source, serving)?
+    else {
+        return None;
+    };
+    if serving.address?.port() == number {
+        return Some((InboundPort::Main, serving.protocol));
+    }
+    let named =
+        serving.ports.iter().position(|(_, named)| named.port == number && named.protocol == Protocol::Tcp);
+    Some(named.map_or(undeclared, |index| (InboundPort::Named(index), Protocol::Tcp)))
 }
 
 /// Finds a port by its name. With a network identity, the app's own services can also give any number.

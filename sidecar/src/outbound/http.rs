@@ -120,12 +120,12 @@ impl Caller {
         let name = self.mesh_name(host)?;
         let is_certain = host.contains('.') && name.selector.is_none();
         if port == 80 && is_certain && !self.egress.borrow().is_isolated() {
-            return Some(CallTarget { name, port: None });
+            return Some(CallTarget { name, port: None, number: None });
         }
         match Box::pin(self.mesh.lookup(&name)).await {
             Ok(None) if !is_certain => None,
             Ok(Some(status)) => Some(Box::pin(self.mesh.proxied_port(&status, name, port)).await),
-            _ => Some(CallTarget { name, port: None }),
+            _ => Some(CallTarget { name, port: None, number: None }),
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct CallTarget {
     pub(crate) name: MeshName,
     /// The name of a port, or the number of an undeclared one; `None`: the main port.
     pub(crate) port: Option<String>,
+    /// See [`headers::PORT_NUMBER`].
+    pub(crate) number: Option<u16>,
 }
 
 impl MeshName {
@@ -84,12 +86,15 @@ impl CallTarget {
         if let Some(port) = &self.port {
             set(fields, headers::PORT, port.as_str());
         }
+        if let Some(number) = self.number {
+            fields.insert(headers::PORT_NUMBER, number.into());
+        }
     }
 }
 
 impl From<ClusterName> for CallTarget {
     fn from(cluster: ClusterName) -> Self {
-        Self { name: cluster.into(), port: None }
+        Self { name: cluster.into(), port: None, number: None }
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) struct XdsHandler(pub(super) Rc<XdsServer>);
 impl Handler for XdsHandler {
     async fn handle(&self, exchange: Exchange) -> Response<Body> {
         if let Some(name) = self.0.mesh_name(exchange.host()).filter(|_| !is_discovery(&exchange)) {
-            return self.0.caller.call(&CallTarget { name, port: None }, exchange).await;
+            return self.0.caller.call(&CallTarget { name, port: None, number: None }, exchange).await;
         }
         if !is_discovery(&exchange) {
             return not_internal(exchange.request.headers());

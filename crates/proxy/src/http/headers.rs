@@ -98,6 +98,9 @@ pub const REPLAY_SOURCE: HeaderName = HeaderName::from_static("atoll-replay-src"
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
 /// The named port of the service that is to get the request. Sent to gateway and sidecar.
 pub const PORT: HeaderName = HeaderName::from_static("atoll-port");
+/// The number at which a service has called a declared port of its own app. During a deploy, an instance may have other
+/// ports than its service. Sent to gateway and sidecar.
+pub const PORT_NUMBER: HeaderName = HeaderName::from_static("atoll-port-number");
 /// The only region or instance that may serve a call: an [`atoll_model::InstanceSelector`]. Sent to the gateway, which
 /// confirms it on the response.
 pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");

@@ -78,7 +78,11 @@ impl ServiceStatus {
             Some(named) => named.read().ok().map(|(name, named)| (Some(name.to_string()), named.protocol))?,
             None => is_main.then_some((None, *protocol))?,
         };
-        Some(ServicePort { target: CallTarget { name, port }, protocol, is_open: self.is_healthy })
+        Some(ServicePort {
+            target: CallTarget { name, port, number: None },
+            protocol,
+            is_open: self.is_healthy,
+        })
     }
 }
 

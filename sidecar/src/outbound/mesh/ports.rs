@@ -69,9 +69,9 @@ impl Mesh {
     pub(crate) async fn proxied_port(&self, status: &ServiceStatus, name: MeshName, port: u16) -> CallTarget {
         match self.reaches_all_ports(status, &name) {
             true => self.resolve_port(status, name, port, Protocol::Tcp).await.target,
-            false => {
-                status.port(name.clone(), port).map_or(CallTarget { name, port: None }, |found| found.target)
-            }
+            false => status
+                .port(name.clone(), port)
+                .map_or(CallTarget { name, port: None, number: None }, |found| found.target),
         }
     }
 
@@ -88,13 +88,16 @@ impl Mesh {
             _ => found.protocol.accepts_connections(),
         };
         let declared = status.port(name.clone(), port).filter(suits);
-        let may_have_listener = status.is_wildcard(port) && self.reaches_all_ports(status, &name);
-        let target = CallTarget { name, port: Some(port.to_string()) };
+        let reaches_all = self.reaches_all_ports(status, &name);
+        let may_have_listener = status.is_wildcard(port) && reaches_all;
+        let target = CallTarget { name, port: Some(port.to_string()), number: None };
         match declared {
-            Some(found)
+            Some(mut found)
                 if !may_have_listener
                     || !Box::pin(self.has_listener(&target, status, port, transport)).await =>
             {
+                let is_by_number = reaches_all && !may_have_listener && !found.protocol.is_http();
+                found.target.number = is_by_number.then_some(port);
                 found
             }
             _ => ServicePort { target, protocol: transport, is_open: status.is_healthy },

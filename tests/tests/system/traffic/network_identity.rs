@@ -221,6 +221,26 @@ fn a_port_means_the_same_by_every_way_of_calling_it() {
 }
 
 #[test]
+fn a_port_keeps_its_number_at_an_old_instance_while_it_becomes_the_main_one() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    // A server on `::1` shows itself by the form of its callers' addresses.
+    let keys = "port = 7001\nprotocol = \"tcp\"";
+    deploy(&platform, "shop", &[("caller", ":7000", "port = false"), ("db", "::1:7001 :7002", keys)], "");
+    let file = platform.scratch("shop").join("atoll.toml");
+    // The new instance never becomes healthy, so the old one stays in service.
+    let next =
+        fs::read_to_string(&file).unwrap().replace(":7002", ":7003").replace("port = 7001", "port = 7002");
+    fs::write(&file, next).unwrap();
+    let _begun = platform.atoll().run(&["deploy", "--no-wait", "-f", file.to_str().unwrap()]).expect_code(0);
+    let call = |call| evaluate(&platform, "shop/caller", call);
+    wait_until("the former main port is undeclared", SOON, || call("tcp('db', 7001)") == "refused");
+    for response in [call("tcp('db', 7002)"), call("udp('db', 7002)")] {
+        assert!(response.starts_with("24"), "{response}");
+    }
+}
+
+#[test]
 fn an_instance_reaches_its_public_url_on_the_developer_s_machine() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
