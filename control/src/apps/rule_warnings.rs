@@ -32,6 +32,7 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
+    warnings.extend(replaced.iter().filter_map(lost_identity));
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
@@ -178,6 +179,20 @@ fn replaced_services<'a>(change: &Change<'_>, org: &OrgName, app: &'a CompiledAp
         (!old.spec.runs_like(new)).then_some(Replacement { service, old: old.spec, new })
     };
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(with_spec).collect()
+}
+
+fn lost_identity(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let paths = match new.image.is_none() && !new.volumes.is_empty() {
+        true => ". So does the path of its volumes, so absolute paths that it has stored stop working",
+        false => "",
+    };
+    (old.network_identity && !new.network_identity).then(|| {
+        format!(
+            "`{}` loses its network identity: its callers come from 127.0.0.1 again, which many servers trust, and its \
+             hostname changes{paths}",
+            service.cluster.service
+        )
+    })
 }
 
 /// Warns if new code comes with a changed guard: the previous code serves under it.

@@ -2,11 +2,11 @@
 
 use super::RollbackPlan;
 use crate::apps::rejection::DeployRejection;
+use crate::apps::rule_warnings;
 use crate::apps::variables;
-use crate::apps::{records, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Revision, Secret, Service};
+use crate::state::store::objects::{App, Revision, Secret};
 use atoll_model::variable::variable_of_secret;
 use atoll_model::{OrgName, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
@@ -29,19 +29,6 @@ pub(super) fn check(
         });
         if starts_instances && runs_in_folder(&revision.spec) {
             warnings.push(folder_warning(revision, &newer)?);
-        }
-        let current =
-            change.get::<Service>(&revision.cluster).and_then(|service| records::target_of(change, &service));
-        if !revision.spec.network_identity && current.is_some_and(|current| current.spec.network_identity) {
-            warnings.push(format!(
-                "revision {} of {name} has no network identity: its callers come from 127.0.0.1 again, which many \
-                 servers trust, and its hostname changes{}",
-                revision.number,
-                match revision.spec.image.is_none() && !revision.spec.volumes.is_empty() {
-                    true => ". So does the path of its volumes, so absolute paths that it has stored stop working",
-                    false => "",
-                }
-            ));
         }
         let present =
             variables::names_for(&variables::of_app(change, org, &plan.app.app), name, &revision.spec);

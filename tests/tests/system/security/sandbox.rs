@@ -198,4 +198,9 @@ fn a_path_from_before_a_conversion_outlasts_restores() {
         atoll(&["backups", "restore", backups[0]["id"].as_str().unwrap()]);
         assert_eq!(inside("cat $(cat $VOLUME_DATA/index)"), "first\n");
     }
+    let reverted = platform.manifest("album", &format!("manifest = 1\n{manifest}"));
+    for command in [&["plan"][..], &["rollback", "--dry-run"]] {
+        let output = platform.atoll().run_in(&reverted, command);
+        assert!(format!("{output:?}").contains("paths that it has stored stop working"), "{output:?}");
+    }
 }
