@@ -8,7 +8,7 @@ mod expiry;
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure};
+use super::writable::{WritableFolder, measure, remove_large_files};
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -89,6 +89,11 @@ impl Retention {
             return Vec::new();
         }
         let (mut paths, mut notes, mut total) = (Vec::<String>::new(), Vec::new(), 0);
+        if request.is_eviction {
+            // They go in a moment anyway, and the disk may have no room for the archive until then.
+            let kept = [&request.claimed_paths[..], &request.data_paths].concat();
+            remove_large_files(&request.folders, OTHER_BYTES_MAX, &kept);
+        }
         let mut seen = BTreeSet::new();
         let claimed = request.claimed_paths.iter().map(|path| (path, u64::MAX));
         for (path, limit) in claimed.chain(request.data_paths.iter().map(|path| (path, UNCLAIMED_BYTES_MAX)))
@@ -153,7 +158,7 @@ impl Retention {
         match bytes {
             0 => Ok(0),
             _ if bytes > limit => Err(io::Error::other(format!("it is larger than {}", format_size(limit)))),
-            // Even a disk that is full for apps usually has blocks that are reserved for root.
+            // The eviction frees far more than this takes.
             _ if is_small && is_eviction => private_dir(&self.folder).map(|()| bytes),
             _ if is_small => self.check_room_in(total + bytes, 8).map(|()| bytes),
             _ => self.check_room(total.saturating_add(bytes)).map(|()| bytes),

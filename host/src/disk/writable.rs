@@ -3,7 +3,8 @@
 //! The files are a tenant's, and the host is root, so no link is ever followed.
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatxFlags, StatxTimestamp, openat, readlinkat, statat, statx,
+    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatxFlags, StatxTimestamp, openat, readlinkat, statat,
+    statx, unlinkat,
 };
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -74,6 +75,21 @@ pub(crate) fn measure(folders: &[WritableFolder], path: &Path) -> io::Result<Usa
         Ok(())
     })?;
     Ok(usage)
+}
+
+/// Removes the files above a size, except for those at or below the paths to keep. What it can't reach stays.
+pub(crate) fn remove_large_files(folders: &[WritableFolder], bytes_min: u64, kept: &[String]) {
+    let mut remove = |entry: &Entry<'_>| {
+        let is_large =
+            entry.file_type() == FileType::RegularFile && entry.stat.st_size.unsigned_abs() > bytes_min;
+        if is_large && !kept.iter().any(|path| entry.path.starts_with(path)) {
+            let _stays = unlinkat(entry.parent, entry.name, AtFlags::empty()).is_err();
+        }
+        Ok(())
+    };
+    for folder in folders.chunks(1) {
+        let _is_partial = walk(folder, &folder[0].target, &mut remove).is_err();
+    }
 }
 
 fn unix_ms(time: StatxTimestamp) -> u64 {
@@ -148,5 +164,26 @@ impl Walker<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn only_large_files_outside_the_kept_paths_are_removed() {
+        for target in ["", "/"] {
+            let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            std::fs::create_dir(root.path().join("data")).unwrap();
+            std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
+            let files =
+                [("debug.log", "large"), ("small", ""), ("data/a.db", "large"), ("link/other", "large")];
+            files.iter().for_each(|(name, text)| std::fs::write(root.path().join(name), text).unwrap());
+            let folders = [WritableFolder { source: root.path().to_owned(), target: target.into() }];
+            remove_large_files(&folders, 1, &[format!("{target}data")]);
+            assert_eq!(files.map(|(name, _)| root.path().join(name).exists()), [false, true, true, true]);
+        }
     }
 }
