@@ -222,7 +222,7 @@ fn a_redis_master_that_is_replaced_loses_no_write() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     platform.deploy(&platform.manifest("notes", &redis_pair()));
     let client = format!(
-        "[service.client]\nrun = ['/usr/bin/python3', '-c', {SENTINEL_CLIENT:?}]\nfiles = []\nport = false\n"
+        "[service.client]\nrun = ['/usr/bin/python3', '-c', {SENTINEL_CLIENT:?}]\nfiles = ['atoll.toml']\nport = false\n"
     );
     platform.deploy(&platform.manifest("notes", &(redis_pair() + &sentinel(2_000) + &client)));
     let inside = |service: &str, script: &str| {
