@@ -43,7 +43,7 @@ pub struct Program {
     pub databases: BTreeSet<Database>,
     /// `release_command` of the manifest.
     pub release_command: Vec<String>,
-    /// What creates its tables, if it has no migrations.
+    /// The setup script that creates its tables, if it has no migrations.
     pub setup_script: Option<SetupScript>,
     /// What the user should know.
     pub notes: Vec<String>,

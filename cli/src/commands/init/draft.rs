@@ -38,7 +38,7 @@ pub(in crate::commands) struct Draft {
     pub(in crate::commands) is_detected: bool,
 }
 
-/// What a new app needs besides its manifest.
+/// The steps of a launch beyond the deploy: loading the schema, running the setup script, and adding volumes.
 #[derive(Default)]
 pub(in crate::commands) struct FirstDeploy {
     pub schema: Option<Schema>,
