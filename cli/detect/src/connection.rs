@@ -4,7 +4,6 @@
 use crate::connection_part::ConnectionPart;
 use crate::folder::{Folder, Repository};
 use crate::program::Database;
-use crate::sources::Sources;
 use crate::{declarations, python};
 use std::collections::BTreeMap;
 
@@ -39,7 +38,7 @@ impl ConnectionSettings {
     }
 
     pub(crate) fn of(folder: &Folder<'_>, database: Database) -> Self {
-        let sources = Sources::read(folder);
+        let sources = folder.sources();
         let names = sources.variables().into_iter().chain(declarations::names(folder));
         let parts = names.filter_map(|name| Some((ConnectionPart::of(&name, database)?, name)));
         let mut variables: BTreeMap<_, _> = parts.map(|(part, name)| (name, part)).collect();
@@ -57,7 +56,7 @@ impl ConnectionSettings {
             .extend(of_framework(folder, database).into_iter().map(|(name, part)| (name.to_owned(), part)));
         let requires_tls =
             database == Database::Postgres && TLS_SETTINGS.iter().any(|text| sources.contain(text));
-        Self { variables, scheme: python::url_scheme(folder, &sources, database), requires_tls }
+        Self { variables, scheme: python::url_scheme(folder, sources, database), requires_tls }
     }
 }
 

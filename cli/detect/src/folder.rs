@@ -1,6 +1,9 @@
 //! The files that detection reads.
 
+use crate::sources::{self, Sources};
+use std::cell::OnceCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// Maximum entries of a search. Settings are near the top, which comes first.
 const ENTRIES_MAX: usize = 2_000;
@@ -20,11 +23,12 @@ pub trait Repository {
 pub(crate) struct Folder<'r> {
     repository: &'r dyn Repository,
     path: String,
+    sources: Rc<OnceCell<Sources>>,
 }
 
 impl<'r> Folder<'r> {
     pub(crate) fn root(repository: &'r dyn Repository) -> Self {
-        Self { repository, path: String::new() }
+        Self { repository, path: String::new(), sources: Rc::default() }
     }
 
     pub(crate) fn top(&self) -> Self {
@@ -32,7 +36,7 @@ impl<'r> Folder<'r> {
     }
 
     pub(crate) fn below(&self, name: &str) -> Self {
-        Self { repository: self.repository, path: join(&self.path, name) }
+        Self { repository: self.repository, path: join(&self.path, name), sources: Rc::default() }
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -50,6 +54,11 @@ impl<'r> Folder<'r> {
 
     pub(crate) fn read_json(&self, name: &str) -> Option<serde_json::Value> {
         serde_json::from_str(&self.read(name)?).ok()
+    }
+
+    /// The source files below it, which are read at the first call.
+    pub(crate) fn sources(&self) -> &Sources {
+        self.sources.get_or_init(|| Sources::read(self.paths(sources::SKIPPED), |path| self.read(path)))
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {

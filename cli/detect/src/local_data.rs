@@ -3,10 +3,10 @@
 use crate::folder::Folder;
 use crate::program::{Program, Sqlite};
 use crate::sources::Sources;
+use atoll_bundle::is_database_file;
 use std::path::Path;
 
 const SKIPPED: &[&str] = &["node_modules", "vendor", "venv", "docs", "examples", "test", "tests"];
-const DATABASE_ENDINGS: &[&str] = &["db", "sqlite", "sqlite3"];
 /// How programs receive files.
 const UPLOAD_SIGNS: &[&str] = &["multer", "express-fileupload", "request.files", "UploadFile", "FileField("];
 /// Where programs make a folder for uploads.
@@ -19,11 +19,11 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
     if program.site.is_some() || program.has_generated_settings() {
         return;
     }
-    let (sources, paths) = (Sources::read(folder), folder.paths(SKIPPED));
+    let (sources, paths) = (folder.sources(), folder.paths(SKIPPED));
     if program.sqlite == Some(Sqlite::InInstance) {
-        program.sqlite_file = database_file(folder, &paths, &sources);
+        program.sqlite_file = database_file(folder, &paths, sources);
     }
-    if let Some(path) = upload_folder(&paths, &sources) {
+    if let Some(path) = upload_folder(&paths, sources) {
         program.notes.push(format!("note: {path}/ is a volume, so that uploads outlast a deploy"));
         program.volume_paths.insert("uploads", path);
     }
@@ -34,11 +34,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
 fn database_file(folder: &Folder<'_>, paths: &[String], sources: &Sources) -> Option<String> {
     let is_database = |path: &&String| {
         let name = path.rsplit('/').next().unwrap_or(path);
-        Path::new(name)
-            .extension()
-            .is_some_and(|ending| DATABASE_ENDINGS.iter().any(|known| ending == *known))
-            && sources.contain(name)
-            && !is_ignored(folder, path)
+        is_database_file(name) && sources.contain(name) && !is_ignored(folder, path)
     };
     match Vec::from_iter(paths.iter().filter(is_database))[..] {
         [path] => Some(path.clone()),

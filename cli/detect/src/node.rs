@@ -7,7 +7,6 @@ mod start;
 use crate::folder::Folder;
 use crate::port;
 use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, Site, Sqlite, owned};
-use crate::sources::Sources;
 pub(crate) use assets::{with_assets, with_assets_first};
 use atoll_import::literal;
 use package::Package;
@@ -258,7 +257,7 @@ fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Progra
         program = program.note(MONGODB_NOTE);
     }
     let has_sqlite = ["sqlite3", "better-sqlite3", "sql.js"].iter().any(|name| server.uses(name));
-    if has_sqlite || Sources::read(folder).contain("node:sqlite") {
+    if has_sqlite || folder.sources().contain("node:sqlite") {
         program.sqlite = Some(Sqlite::InInstance);
     }
     if package.needs(&["playwright", "puppeteer"]) {

@@ -82,15 +82,15 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     if !packages.are_listed() && crate::node::server(folder).or_else(|| crate::node::site(folder)).is_some() {
         return None;
     }
-    let sources = Sources::read(folder);
-    let mut imported = imports::packages(&sources);
+    let sources = folder.sources();
+    let mut imported = imports::packages(sources);
     // A driver that is not listed is usually for an optional database.
     let is_driver = |name: &&str| DRIVERS.iter().any(|(_, names)| names.contains(name));
     imported.retain(|name| {
         !packages.has(name) && (!packages.are_listed() || (packages.is_for_pip() && !is_driver(name)))
     });
     imported.iter().for_each(|name| packages.require(name));
-    let program = django::detect(folder, &sources, &mut packages).or_else(|| program(folder, &mut packages));
+    let program = django::detect(folder, sources, &mut packages).or_else(|| program(folder, &mut packages));
     let mut program = program.or_else(|| packages.are_listed().then(|| Program::new("Python")))?;
     if !imported.is_empty() {
         let names = imported.join(", ");

@@ -1,7 +1,6 @@
 //! Finds the SQL files that create the tables of an app without migrations.
 
 use crate::folder::{Folder, Repository};
-use crate::sources::Sources;
 use std::path::Path;
 
 const SKIPPED: &[&str] =
@@ -46,7 +45,7 @@ impl Schema {
             }
         }
         files.iter().any(|(_, text)| creates_tables(text)).then_some(())?;
-        let sources = Sources::read(&root);
+        let sources = root.sources();
         let sql = files.iter().map(|(_, text)| terminated(text)).collect();
         let schema = Self { paths: files.into_iter().map(|(path, _)| path).collect(), sql };
         (!MODEL_SYNCS.iter().any(|call| sources.contain(call))).then_some(schema)

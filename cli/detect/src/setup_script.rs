@@ -18,9 +18,9 @@ pub(crate) fn detect(folder: &Folder<'_>, program: &Program) -> Option<SetupScri
     if !program.release_command.is_empty() || program.site.is_some() {
         return None;
     }
-    let (sources, runtime) = (Sources::read(folder), program.runtime.as_ref()?.name);
+    let (sources, runtime) = (folder.sources(), program.runtime.as_ref()?.name);
     let (path, code, command) =
-        script(folder, &sources, runtime).or_else(|| flask_command(&sources, program))?;
+        script(folder, sources, runtime).or_else(|| flask_command(sources, program))?;
     let mut lines = sources.files().flat_map(|(_, code)| code.lines());
     let may_reach_other_database = folder.uploads(".env") || lines.any(names_remote_server);
     Some(SetupScript {

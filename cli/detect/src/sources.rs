@@ -1,12 +1,11 @@
 //! Reads a program's source files, for the names of the variables that it takes from its environment.
 
-use crate::folder::Folder;
 use std::collections::BTreeSet;
 
 const EXTENSIONS: &[&str] =
     &["py", "js", "cjs", "mjs", "ts", "go", "rb", "php", "rs", "prisma", "yml", "properties"];
 /// Folders of dependencies, of results, and of code that does not run in production.
-const SKIPPED: &[&str] = &[
+pub(crate) const SKIPPED: &[&str] = &[
     "node_modules",
     "vendor",
     "venv",
@@ -34,13 +33,13 @@ const CALLEE_BYTES_MAX: usize = 48;
 pub(crate) struct Sources(Vec<(String, String)>);
 
 impl Sources {
-    pub(crate) fn read(folder: &Folder<'_>) -> Self {
+    pub(crate) fn read(paths: Vec<String>, read: impl Fn(&str) -> Option<String>) -> Self {
         let is_source = |path: &String| {
             let name = path.rsplit('/').next().and_then(|name| name.rsplit_once('.'));
             name.is_some_and(|(stem, extension)| EXTENSIONS.contains(&extension) && is_for_production(stem))
         };
-        let files = folder.paths(SKIPPED).into_iter().filter(is_source).filter_map(|path| {
-            let text = folder.read(&path).filter(|text| text.len() <= FILE_BYTES_MAX)?;
+        let files = paths.into_iter().filter(is_source).filter_map(|path| {
+            let text = read(&path).filter(|text| text.len() <= FILE_BYTES_MAX)?;
             Some((path, text))
         });
         Self(files.collect())
@@ -139,6 +138,7 @@ fn is_read(before: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::folder::Folder;
     use crate::tests::Files;
 
     #[test]
@@ -166,6 +166,6 @@ mod tests {
             ("src/pool.test.js", "process.env.B"),
             ("node_modules/a/index.js", "process.env.C"),
         ]);
-        assert_eq!(Vec::from_iter(Sources::read(&Folder::root(&files)).variables()), ["A"]);
+        assert_eq!(Vec::from_iter(Folder::root(&files).sources().variables()), ["A"]);
     }
 }

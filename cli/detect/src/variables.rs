@@ -4,7 +4,6 @@ use crate::connection::ConnectionSettings;
 use crate::declarations::{self, Declaration};
 use crate::folder::Folder;
 use crate::program::{Program, RequiredVariable};
-use crate::sources::Sources;
 use atoll_model::variable::secret_of_variable;
 use std::collections::BTreeSet;
 
@@ -76,7 +75,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
         program.notes.extend(optional_note(source, &optional));
     }
     // Otherwise the app signs with the default in its public source, or fails at the first login.
-    let keys = Sources::read(folder).variables().into_iter().filter(|name| is_own_key(name));
+    let keys = folder.sources().variables().into_iter().filter(|name| is_own_key(name));
     for name in keys.filter(|name| !program.env.contains_key(name) && secret_of_variable(name).is_ok()) {
         program.secrets.entry(name).or_insert(KEY_LENGTH);
     }

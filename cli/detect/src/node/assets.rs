@@ -27,11 +27,10 @@ pub(crate) fn with_assets(folder: &Folder<'_>, mut program: Program) -> Program 
     let names = folder.names().into_iter().filter(|name| !SKIPPED.contains(&name.as_str()));
     // django-tailwind has its package in `static_src`.
     let below = names.flat_map(|name| [format!("{name}/static_src"), name]);
-    let mut sources = None;
     for path in [String::new()].into_iter().chain(below) {
         let own = folder.below(&path);
         let Some(package) = Package::read(&own).filter(builds_assets) else { continue };
-        let sources = sources.get_or_insert_with(|| Sources::read(folder));
+        let sources = folder.sources();
         if !path.is_empty()
             && OUTPUT_FOLDERS.iter().any(|name| own.uploads(name) && !is_ignored(folder, name))
         {
