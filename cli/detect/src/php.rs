@@ -1,4 +1,4 @@
-//! PHP: Laravel, or a folder with `index.php`. A generated script serves it with PHP-FPM behind nginx.
+//! PHP: Laravel, or a folder with `index.php`. A generated script serves it by FastCGI behind nginx.
 
 use crate::folder::Folder;
 use crate::program::{GeneratedFile, Program, Sqlite, owned};
@@ -7,10 +7,15 @@ use atoll_model::runtime::Runtime;
 
 const RELEASES: Releases = Releases::of(Runtime::PHP);
 const SERVER_SCRIPT: &str = "atoll-php.sh";
-/// PHP's own images have neither nginx nor Composer.
+/// PHP's own images have no nginx.
 const INSTALL_NGINX: &str = "apt-get update -q && apt-get install -qy --no-install-recommends nginx unzip";
-const INSTALL_COMPOSER: &str = "curl -fsSL -o /usr/local/bin/composer https://getcomposer.org/download/latest-2.x/composer.phar \
-                                && chmod +x /usr/local/bin/composer";
+/// Neither they nor the provided PHP have Composer.
+const INSTALL_COMPOSER: &str = r#"command -v composer >/dev/null || {
+  php -r 'exit(copy($argv[1], $argv[2]) ? 0 : 1);' https://getcomposer.org/download/latest-2.x/composer.phar "$HOME/composer.phar"
+  composer() { php "$HOME/composer.phar" "$@"; }
+}"#;
+const MYSQL_SIGNS: &[&str] = &["new mysqli(", "mysqli_connect(", "mysql:host="];
+const SQLITE_SIGNS: &[&str] = &["new SQLite3(", "'sqlite:", "\"sqlite:"];
 
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let usual = ["public", "web", "."].map(str::to_owned);
@@ -25,7 +30,7 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     program.image_setup.push(INSTALL_NGINX);
     let composer = folder.read_json("composer.json");
     if composer.is_some() && (folder.has("composer.lock") || !folder.uploads("vendor")) {
-        program.image_setup.push(INSTALL_COMPOSER);
+        program = program.build_step(INSTALL_COMPOSER);
         program = program.build_step("composer validate --no-check-all --no-check-publish");
         program = program.build_step("composer install --no-dev --no-interaction --optimize-autoloader");
     }
@@ -40,6 +45,16 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
             "warning: nginx does not read .htaccess; unknown paths go to index.php, and other rules, such as those that \
              deny access, belong in {SERVER_SCRIPT}"
         ));
+    }
+    let uses = |signs: &[&str]| signs.iter().any(|sign| folder.sources().contain(sign));
+    if uses(SQLITE_SIGNS) {
+        program.sqlite = Some(Sqlite::InInstance);
+    }
+    if uses(MYSQL_SIGNS) {
+        program = program.note(
+            "warning: the app uses MySQL, for which neither the provided PHP nor its image has a driver: use a Dockerfile \
+             or hosts with `php-mysql`, and `atoll add mysql`",
+        );
     }
     let required = composer.as_ref().and_then(|json| json["require"]["php"].as_str()).map(str::to_owned);
     let version = RELEASES.named([required]);
@@ -77,6 +92,8 @@ mod tests {
                 &["\"127.0.0.1:$PORT\", \".\"]", "--check", "atoll-php.sh:\n", "!apt-get"],
             ),
             (&[("index.php", ""), composer], &["composer install", "\">=8.2\"", "!warning"]),
+            (&[("index.php", "new PDO('sqlite:a.db')")], &["to SQLite is lost"]),
+            (&[("index.php", ""), ("lib/db.php", "new mysqli($host)")], &["uses MySQL"]),
             (&[("index.php", ""), (".htaccess", "")], &["does not read .htaccess"]),
             (
                 &[("site/index.php", ""), ("Procfile", "web: vendor/bin/heroku-php-apache2 site/")],

@@ -31,6 +31,7 @@ impl Distribution {
             Runtime::NODE => ("nodejs", false, &[]),
             Runtime::JAVA => ("openjdk", false, &[]),
             Runtime::RUBY => ("ruby", false, &["c-compiler", "cxx-compiler", "make", "pkg-config"]),
+            Runtime::PHP => ("php", false, &["nginx"]),
             Runtime::GO => ("go", true, &[]),
             Runtime::RUST => ("rust", true, &["c-compiler"]),
             _ => return None,
@@ -74,7 +75,10 @@ impl Runtimes {
             let runtime = Runtime::named(name).ok_or_else(|| io::Error::other("the runtime is unknown"))?;
             let mut on_host = check_host(shell, recipe, &runtime, range);
             let distribution = Distribution::of(&runtime);
-            if has_libraries && distribution.as_ref().is_some_and(|its| !its.is_compiler) {
+            // PHP's extensions are compiled in, and a host's has more of them.
+            let loads_libraries =
+                runtime != Runtime::PHP && distribution.as_ref().is_some_and(|its| !its.is_compiler);
+            if has_libraries && loads_libraries {
                 on_host = on_host.and_then(|_| Err("the host's can't use `build.packages`".to_owned()));
             }
             match (on_host, distribution) {

@@ -140,7 +140,6 @@ fn dependencies_are_reused(app: &App) {
 fn a_failure_names_its_step_and_changes_nothing(app: &App) {
     for (build, code, texts) in [
         ("command = 'echo out of cheese; exit 7'", 3, ["the step `command` (", "status 7", "out of cheese"]),
-        ("runtime.php = '1'", 3, ["needs php 1, and the host has", "provides none", "apt install"]),
         ("install = 'true'\ninstall_files = ['a.log']", 3, ["`a.log`", "install_files", "ignore files"]),
         ("command = 'true'\nsecrets.A = 'absent'", 2, ["build.secrets", "`absent`", "secrets set"]),
     ] {

@@ -223,7 +223,7 @@ fn php_is_served_by_fpm_behind_nginx() {
     let page =
         "<?php echo PHP_SAPI, ' ', $_SERVER['HTTPS'], ' ', $_SERVER['REQUEST_URI'], ' ', $_POST['a'] ?? '-';";
     for (name, text) in
-        [("index.php", page), ("a.css", "p {}"), ("a.png", "<?php echo 'run';"), (".secret", "")]
+        [("index.php", page), ("a.css", "p {}"), ("a.png", "<?php echo 'run';"), (".secret", ""), ("a.sql", "")]
     {
         fs::write(folder.join(name), text).unwrap();
     }
@@ -234,7 +234,7 @@ fn php_is_served_by_fpm_behind_nginx() {
     }
     assert_eq!(curl("/").arguments(["-d", "a=b"]).run().text(), "fpm-fcgi on / b");
     assert_eq!(curl("/a.css").run().header("content-type"), Some("text/css"));
-    for path in ["/.secret", "/atoll.toml", "/atoll-php.sh"] {
+    for path in ["/.secret", "/a.sql", "/atoll.toml", "/atoll-php.sh"] {
         assert_eq!(curl(path).run().status, 404, "{path}");
     }
 

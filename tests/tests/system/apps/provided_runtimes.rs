@@ -118,3 +118,34 @@ fn compilers_and_the_tools_of_sites_stay_out_of_the_result() {
     assert!(site.stderr.contains("result: 1 file,"), "{site:?}");
     app.assert_page("v25.");
 }
+
+#[test]
+fn php_comes_with_its_web_server() {
+    require!("basics", "root", "namespaces", "conda-forge");
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
+    let folder = platform.scratch("php");
+    let page = "<?php $db = new PDO('sqlite:visits.db'); $db->exec('CREATE TABLE IF NOT EXISTS v (n)');
+        if ($_POST) $db->exec('INSERT INTO v VALUES (1)');
+        echo PHP_SAPI, ' ', ini_get('post_max_size'), ' ', $db->query('SELECT count(*) FROM v')->fetchColumn();";
+    let composer = r#"{"require": {"php": ">=8.5"}}"#;
+    fs::create_dir(folder.join("vendor")).unwrap();
+    for (name, text) in [("index.php", page), ("composer.json", composer), ("vendor/autoload.php", "")] {
+        fs::write(folder.join(name), text).unwrap();
+    }
+    let run = |words: &[&str]| platform.atoll().run_in(&folder, words);
+    let launched = run(&["launch", "shop", "--yes"]).expect_code(0);
+    assert!(launched.stderr.contains("runtime: php 8."), "{launched:?}");
+    let curl = |path: &str| platform.curl(&platform.edges()[0], "shop", path);
+    assert_eq!(curl("/").arguments(["-d", "a=b"]).run().text(), "cgi-fcgi 64M 1");
+    let _restarted = run(&["restart", "shop"]).expect_code(0);
+    assert_eq!(curl("/").run().text(), "cgi-fcgi 64M 1");
+    for path in ["/visits.db", "/.atoll-runtime/packages.lock"] {
+        assert_eq!(curl(path).run().status, 404, "{path}");
+    }
+
+    let manifest = fs::read_to_string(folder.join("atoll.toml")).unwrap();
+    fs::write(folder.join("atoll.toml"), manifest.replace(">=8.5", "1")).unwrap();
+    let failed = run(&["deploy"]).expect_code(3);
+    let texts = ["needs php 1, and the host has", "no such version", "apt install"];
+    assert!(texts.iter().all(|text| failed.stderr.contains(text)), "{failed:?}");
+}
