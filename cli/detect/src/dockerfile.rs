@@ -5,8 +5,29 @@ use crate::folder::Folder;
 use crate::program::{Program, Sqlite};
 use atoll_manifest::Build;
 
+/// The images that only serve files.
+const FILE_SERVERS: &[&str] = &["nginx", "httpd", "caddy", "static-web-server"];
+/// How those are told to ask for a password or to refuse clients.
+const ACCESS_RULES: &[&str] = &["htpasswd", "auth_basic", "basic_auth", "basicauth", "auth_request", "deny "];
+
 pub(crate) fn name(folder: &Folder<'_>) -> Option<&'static str> {
     folder.first(&["Dockerfile", "Containerfile"])
+}
+
+/// Whether a program can run without its Dockerfile. A static site must not publish more than the image would serve.
+pub(crate) fn is_replaceable(folder: &Folder<'_>, name: &str, program: &Program) -> bool {
+    if program.site.is_none() {
+        return true;
+    }
+    let text = folder.read(name).unwrap_or_default().to_ascii_lowercase();
+    let last_image = text.lines().rev().find_map(|line| line.trim_start().strip_prefix("from "));
+    let serves_files = last_image.is_some_and(|image| FILE_SERVERS.iter().any(|name| image.contains(name)));
+    let is_configuration = |path: &String| path.contains(".conf") || path.ends_with("Caddyfile");
+    let paths = folder.paths(&["node_modules"]).into_iter().filter(is_configuration);
+    let mut texts = paths.filter_map(|path| folder.read(&path)).chain([text.clone()]);
+    // The output of a build has no sources. Of a folder that is published as it is, the image may have only a part.
+    (program.build.is_some() || (serves_files && text.lines().any(|line| line.starts_with("copy . "))))
+        && !texts.any(|text| ACCESS_RULES.iter().any(|rule| text.contains(rule)))
 }
 
 /// `of_language` tells which databases and secrets the app needs. How it starts and migrates is up to the image.
@@ -52,6 +73,18 @@ fn exposed_port(text: &str) -> Option<u16> {
 mod tests {
     use crate::ContainerEngine;
     use crate::tests::{check, check_with};
+
+    #[test]
+    fn a_site_does_without_an_image_that_only_serves_its_files() {
+        let vite = ("package.json", r#"{"scripts":{"build":"vite build"},"devDependencies":{"vite":"7"}}"#);
+        let (page, nginx) = (("index.html", ""), ("Dockerfile", "FROM nginx:alpine\nCOPY . /html"));
+        check(&[
+            (&[vite, ("Dockerfile", "FROM node")], &["static = \"dist\"", "Dockerfile is not used"]),
+            (&[page, nginx], &["static = \".\""]),
+            (&[page, ("Dockerfile", "FROM nginx\nCOPY index.html /html")], &["!static ="]),
+            (&[vite, nginx, ("docker/nginx.conf", "auth_basic private;")], &["!static ="]),
+        ]);
+    }
 
     #[test]
     fn cases() {

@@ -124,8 +124,9 @@ fn program(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> {
     let of_language = of_language(folder, engine);
     let mut program = match (dockerfile::name(folder), of_language) {
         (None, program) => program,
-        // As a static site, the sources of the Dockerfile's server would be published.
-        (Some(name), Some(program)) if engine == ContainerEngine::Missing && program.site.is_none() => {
+        (Some(name), Some(program))
+            if engine == ContainerEngine::Missing && dockerfile::is_replaceable(folder, name, &program) =>
+        {
             Some(program.note(format!("note: {name} is not used, because a host has no container engine")))
         }
         (Some(name), program) => Some(dockerfile::detect(folder, name, program, engine)),

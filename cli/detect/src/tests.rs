@@ -128,7 +128,7 @@ fn a_database_that_is_declined_is_left_to_the_user() {
 }
 
 #[test]
-fn a_dockerfile_never_falls_back_to_a_static_site() {
+fn a_dockerfile_with_a_server_never_falls_back_to_a_static_site() {
     let files = [("Dockerfile", "FROM gcc\nEXPOSE 80"), ("index.html", ""), ("server.c", "")];
     check(&[(&files, &["build = \".\"", "needs a container engine", "!static ="])]);
 }
