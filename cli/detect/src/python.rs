@@ -77,11 +77,13 @@ struct Module {
 }
 
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
-    let mut packages = Packages::read(folder);
-    // A script beside a Node app.
-    if !packages.are_listed() && crate::node::server(folder).or_else(|| crate::node::site(folder)).is_some() {
-        return None;
+    if !Packages::read(folder).are_listed() {
+        let is_beside_node = crate::node::server(folder).or_else(|| crate::node::site(folder)).is_some();
+        if is_beside_node || packages::subfolder(folder).is_some_and(|name| is_own_program(folder, &name)) {
+            return None;
+        }
     }
+    let mut packages = Packages::find(folder);
     let sources = folder.sources();
     let mut imported = imports::packages(sources);
     // A driver that is not listed is usually for an optional database.
@@ -146,6 +148,15 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     Some(program)
 }
 
+/// Whether a subfolder with its own packages runs without the folder above it, and so becomes a service.
+fn is_own_program(folder: &Folder<'_>, name: &str) -> bool {
+    let (below, imports) = (folder.below(name), [format!("from {name}."), format!("from {name} import")]);
+    let is_package = below.has("__init__.py") || imports.iter().any(|line| folder.sources().contain(line));
+    let has_launcher =
+        folder.has("Procfile") || folder.names().iter().any(|name| LAUNCHERS.contains(&&**name));
+    name != "src" && (below.has("manage.py") || !is_package) && !has_launcher
+}
+
 fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     let names = folder.names();
     let others = names.iter().filter(|name| name.ends_with(".py") && !name.contains("test")).cloned();
@@ -200,7 +211,7 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
 
 /// The scheme with which SQLAlchemy uses the driver that a program has. `None` if the program also connects without it.
 pub(crate) fn url_scheme(folder: &Folder<'_>, sources: &Sources, database: Database) -> Option<&'static str> {
-    let packages = Packages::read(folder);
+    let packages = Packages::find(folder);
     let uses_it = ["sqlalchemy", "flask-sqlalchemy", "sqlmodel"].iter().any(|name| packages.has(name));
     let direct = ["psycopg2.connect(", "psycopg.connect(", "asyncpg.connect(", "asyncpg.create_pool("];
     if !uses_it || packages.has("django") || direct.iter().any(|call| sources.contain(call)) {

@@ -24,9 +24,12 @@ const OBJECT_STORES: &[&str] = &["cloudinary_storage", "storages.backends"];
 
 /// Finds the project in this folder, or in one below it whose packages are listed here.
 pub(super) fn detect(folder: &Folder<'_>, sources: &Sources, packages: &mut Packages) -> Option<Program> {
-    let has_none =
-        |name: &String| packages.has("django") && !Packages::read(&folder.below(name)).are_listed();
-    let below = folder.names().into_iter().filter(|name| folder.has(&join(name, "manage.py"))).find(has_none);
+    let is_listed_here = |name: &String| {
+        packages.has("django")
+            && (packages.are_below(name) || !Packages::read(&folder.below(name)).are_listed())
+    };
+    let below =
+        folder.names().into_iter().filter(|name| folder.has(&join(name, "manage.py"))).find(is_listed_here);
     let path = below.filter(|_| !folder.has("manage.py")).unwrap_or_default();
     project(&folder.below(&path), &path, sources, packages)
 }

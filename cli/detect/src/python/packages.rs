@@ -1,9 +1,11 @@
 //! A Python project's dependencies, and how they are installed into `.venv`.
 
 use super::pins::Pins;
-use crate::folder::Folder;
+use crate::PARTS;
+use crate::folder::{Folder, join};
 use crate::program::{Program, owned, quoted};
 use std::collections::BTreeSet;
+use std::path::Path;
 use toml::{Table, Value};
 
 /// The installers get an environment of their own, so that they are not in the result.
@@ -21,13 +23,13 @@ const REQUIREMENTS: &[&str] = &[
     "req.txt",
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Installer {
     Uv,
     Poetry,
     Pipenv,
     /// With its file of requirements.
-    Pip(&'static str),
+    Pip(String),
     /// A `pyproject.toml` without a lock file.
     Project,
 }
@@ -36,7 +38,7 @@ enum Installer {
 pub(super) struct Packages {
     installer: Option<Installer>,
     /// What the installer reads. Empty if it may read any file.
-    files: Vec<&'static str>,
+    files: Vec<String>,
     names: BTreeSet<String>,
     /// What the app needs in production, and the repository does not list.
     added: Vec<&'static str>,
@@ -47,20 +49,36 @@ pub(super) struct Packages {
 }
 
 impl Packages {
+    /// Reads the folder's own list.
     pub(super) fn read(folder: &Folder<'_>) -> Self {
+        Self::with_requirements(folder, folder.first(REQUIREMENTS).map(str::to_owned))
+    }
+
+    /// Reads the folder's list, or else the requirements that a subfolder has beside its modules.
+    pub(super) fn find(folder: &Folder<'_>) -> Self {
+        let own = Self::read(folder);
+        match subfolder(folder).filter(|_| !own.are_listed()) {
+            Some(name) => {
+                let file = folder.below(&name).first(REQUIREMENTS);
+                Self::with_requirements(folder, file.map(|file| join(&name, file)))
+            }
+            None => own,
+        }
+    }
+
+    fn with_requirements(folder: &Folder<'_>, of_pip: Option<String>) -> Self {
         let project = Value::from(folder.read_toml("pyproject.toml").unwrap_or_default());
         let pipfile = Value::from(folder.read_toml("Pipfile").unwrap_or_default());
         let at =
             |root: &Value, path: &str| path.split('.').try_fold(root, |value, key| value.get(key)).cloned();
         let (listed, poetry) =
             (at(&project, "project.dependencies"), at(&project, "tool.poetry.dependencies"));
-        let of_pip = folder.first(REQUIREMENTS);
         let (installer, mut files) = match () {
             () if folder.uploads("uv.lock") => (Some(Installer::Uv), vec!["pyproject.toml", "uv.lock"]),
             () if folder.uploads("poetry.lock") => {
                 (Some(Installer::Poetry), vec!["pyproject.toml", "poetry.lock"])
             }
-            () if of_pip.is_some() => (of_pip.map(Installer::Pip), Vec::from_iter(of_pip)),
+            () if of_pip.is_some() => (of_pip.clone().map(Installer::Pip), Vec::from_iter(of_pip.as_deref())),
             () if folder.uploads("Pipfile.lock") => {
                 (Some(Installer::Pipenv), vec!["Pipfile", "Pipfile.lock"])
             }
@@ -68,7 +86,7 @@ impl Packages {
             () if listed.is_some() => (Some(Installer::Project), vec!["pyproject.toml"]),
             () => (None, Vec::new()),
         };
-        let lines: Vec<String> = match installer {
+        let lines: Vec<String> = match &installer {
             Some(Installer::Pip(file)) => requirements(folder, file),
             Some(Installer::Pipenv) => entries(at(&pipfile, "packages")),
             _ => [entries(listed), entries(poetry)].concat(),
@@ -93,7 +111,7 @@ impl Packages {
         let allows_older_bcrypt = !lines
             .iter()
             .any(|line| name_of(line) == "bcrypt" && line.contains(|char: char| char.is_ascii_digit()));
-        Self { installer, files, names, added, python, allows_older_bcrypt, pins }
+        Self { installer, files: owned(&files), names, added, python, allows_older_bcrypt, pins }
     }
 
     pub(super) const fn are_listed(&self) -> bool {
@@ -103,6 +121,11 @@ impl Packages {
     /// Whether they are in a plain list, which is often out of date. A lock file has all that the project was run with.
     pub(super) const fn is_for_pip(&self) -> bool {
         matches!(self.installer, Some(Installer::Pip(_)))
+    }
+
+    /// Whether the list is in this subfolder.
+    pub(super) fn are_below(&self, name: &str) -> bool {
+        matches!(&self.installer, Some(Installer::Pip(file)) if Path::new(file).starts_with(name))
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -138,9 +161,9 @@ impl Packages {
         let then =
             |install: &str| if added.is_empty() { String::new() } else { format!("\n{install}{added}") };
         // Each installer refuses a lock file that does not match.
-        let mut steps = match self.installer {
+        let mut steps = match &self.installer {
             None => vec![venv, format!("{pip}{added}")],
-            Some(Installer::Pip(file)) => vec![venv, format!("{pip} -r {file}{added}")],
+            Some(Installer::Pip(file)) => vec![venv, format!("{pip} -r {}{added}", quoted(file))],
             Some(Installer::Uv) => {
                 vec![tool("uv"), format!("{uv} sync --locked --no-dev{}", then(&format!("{uv} pip install")))]
             }
@@ -163,9 +186,19 @@ impl Packages {
         }
         let build = program.build_mut();
         build.install = Some(steps.join("\n"));
-        build.install_files = owned(&self.files);
+        build.install_files.clone_from(&self.files);
         build.path = owned(&[".venv/bin"]);
     }
+}
+
+/// The first subfolder that has modules, and lists their packages.
+pub(super) fn subfolder(folder: &Folder<'_>) -> Option<String> {
+    let mut names =
+        folder.names().into_iter().filter(|name| name == "src" || !PARTS.contains(&name.as_str()));
+    names.find(|name| {
+        let below = folder.below(name);
+        below.names().iter().any(|name| name.ends_with(".py")) && Packages::read(&below).are_listed()
+    })
 }
 
 /// The lines of a file of requirements, and of the files that it includes.
@@ -176,7 +209,7 @@ fn requirements(folder: &Folder<'_>, file: &str) -> Vec<String> {
         let Some(file) = files.get(at).cloned() else { break };
         let above = file.rsplit_once('/').map_or("", |(above, _)| above);
         for line in folder.read(&file).unwrap_or_default().lines().map(str::trim) {
-            files.extend(line.strip_prefix("-r").map(|other| crate::folder::join(above, other.trim())));
+            files.extend(line.strip_prefix("-r").map(|other| join(above, other.trim())));
             if !line.starts_with('#') && !line.starts_with("--hash") {
                 lines.push(line.to_owned());
             }
@@ -237,6 +270,29 @@ mod tests {
                 &["Redis", "!install_files"],
             ),
             (&[app, ("requirements.txt", "-r requirements.txt\n# psycopg")], &["!Postgres"]),
+            (
+                &[
+                    ("app/main.py", "from app.db import a\napp = FastAPI()"),
+                    ("app/requirements.txt", "asyncpg"),
+                ],
+                &["-r app/requirements.txt", "\"app.main:app\"", "Postgres"],
+            ),
+            (
+                &[
+                    ("backend/main.py", app.1),
+                    ("backend/requirements.txt", "asyncpg"),
+                    ("web/index.html", ""),
+                ],
+                &["context = \"backend\"", "\"main:app\"", "Postgres", "static = \"web\""],
+            ),
+            (
+                &[
+                    ("src/manage.py", "setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings')"),
+                    ("src/shop/wsgi.py", ""),
+                    ("src/requirements.txt", "django"),
+                ],
+                &["-r src/requirements.txt", "shop.wsgi"],
+            ),
             (&[app, ("requirements/prod.txt", "asyncpg")], &["-r requirements/prod.txt", "Postgres"]),
             (
                 &[app, ("requirements.txt", "Pillow==9.1.0\nFlask==2.0.3\nnumpy==1.26.0")],
