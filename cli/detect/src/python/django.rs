@@ -67,8 +67,19 @@ fn project(folder: &Folder<'_>, path: &str, sources: &Sources, packages: &mut Pa
     program
         .env
         .extend(variables_ending(&code, "ALLOWED_HOSTS").map(|name| (name.to_owned(), "*".to_owned())));
-    if code.contains("django.contrib.staticfiles") {
+    let (has_static_files, apps) =
+        (code.contains("django.contrib.staticfiles"), apps_without_migrations(folder, &code));
+    if has_static_files {
         program = program.build_step(&format!("python {} collectstatic --noinput", quoted(&manage)));
+    }
+    if !apps.is_empty() {
+        let command = format!("python {} makemigrations {}", quoted(&manage), apps.join(" "));
+        program = program.build_step(&format!("{command} --noinput")).note(format!(
+            "warning: models have no migrations, so the build makes the first one. Before you change a model, run \
+             `{command}` and commit its files: otherwise the change does not reach the database"
+        ));
+    }
+    if has_static_files || !apps.is_empty() {
         // A build has no secrets and no database, but the settings must load.
         let mut args = program.env.clone();
         args.insert(secret.to_owned(), "only-for-the-build".to_owned());
@@ -105,6 +116,21 @@ fn project(folder: &Folder<'_>, path: &str, sources: &Sources, packages: &mut Pa
         );
     }
     Some(program)
+}
+
+/// The installed apps whose models would get no tables.
+fn apps_without_migrations(folder: &Folder<'_>, settings: &str) -> Vec<String> {
+    let settings = settings.replace('"', "'");
+    let lacks_them = |name: &String| {
+        let app = folder.below(name);
+        let has_models =
+            |code: String| ["(models.Model)", "(AbstractUser)"].iter().any(|base| code.contains(base));
+        [format!("'{name}'"), format!("'{name}.apps.")].iter().any(|entry| settings.contains(entry))
+            && app.read("models.py").is_some_and(has_models)
+            && app.below("migrations").names().iter().all(|file| file.starts_with("__"))
+    };
+    let is_usual = !settings.contains("MIGRATION_MODULES");
+    folder.names().into_iter().filter(|name| is_usual && is_module(name)).filter(lacks_them).collect()
 }
 
 /// The default that a script gives to DJANGO_SETTINGS_MODULE.
@@ -174,7 +200,17 @@ mod tests {
         let production = ("shop/wsgi.py", r#"setdefault("DJANGO_SETTINGS_MODULE", "shop.settings.live")"#);
         let base =
             ("shop/settings/base.py", "K = os.environ.get(\n  'SECRET_KEY')\nH = env.list('ALLOWED_HOSTS')");
+        let (apps, models) = (
+            ("shop/settings.py", "INSTALLED_APPS = ['notes.apps.NotesConfig']"),
+            ("notes/models.py", "class Note(models.Model):"),
+        );
         check(&[
+            (
+                &[manage, wsgi, apps, models, ("notes/migrations/__init__.py", "")],
+                &["makemigrations notes --noinput"],
+            ),
+            (&[manage, wsgi, apps, models, ("notes/migrations/0001_initial.py", "")], &["!makemigrations"]),
+            (&[manage, wsgi, plain, models], &["!makemigrations"]),
             (
                 &[manage, wsgi, ("shop/settings.py", "INSTALLED_APPS = ['debug_toolbar']")],
                 &["whitenoise django-debug-toolbar"],
