@@ -1,0 +1,87 @@
+//! Static sites that a Node package builds.
+
+use super::package::Package;
+use super::{config, lacks_adapter, renderer};
+use crate::folder::Folder;
+use crate::program::{Program, Site};
+
+/// Tools whose build makes a site: the package, the name, the folder, and whether it is a single-page app.
+const SITES: &[(&str, &str, &str, bool)] = &[
+    ("next", "Next.js", "out", false),
+    ("astro", "Astro", "dist", false),
+    ("@11ty/eleventy", "Eleventy", "_site", false),
+    ("@docusaurus/core", "Docusaurus", "build", false),
+    ("@sveltejs/adapter-static", "SvelteKit", "build", false),
+    ("@angular/core", "Angular", "dist", true),
+    ("gatsby", "Gatsby", "public", false),
+    ("parcel", "Parcel", "dist", true),
+    ("react-scripts", "Create React App", "build", true),
+    ("@vue/cli-service", "Vue", "dist", true),
+    ("expo", "Expo", "dist", true),
+    ("@react-router/dev", "React Router", "build/client", true),
+    ("vite", "Vite", "dist", true),
+];
+
+pub(super) fn has_generator(package: &Package<'_>) -> bool {
+    SITES.iter().any(|(name, ..)| package.uses(name))
+}
+
+/// A site that a build makes, such as with Vite.
+pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
+    let package = Package::read(folder)?;
+    if let Some(program) = vitepress(&package) {
+        return Some(program);
+    }
+    package.script("build").filter(|_| !lacks_adapter(folder) && renderer(folder).is_none())?;
+    let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
+    let named = match *tool {
+        "@11ty/eleventy" => eleventy_output(folder),
+        _ => config(folder, tool).and_then(|code| folder_setting(&code, "outDir")),
+    };
+    let output = named
+        .or_else(|| angular_output(folder))
+        .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
+    let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
+    Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+/// The folder that a configuration gives to a key.
+fn folder_setting(code: &str, key: &str) -> Option<String> {
+    let name = code.split_once(&format!("{key}:"))?.1.trim_start().strip_prefix(['"', '\''])?;
+    Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
+}
+
+/// Plugins have a key `output` too, so only that of `dir` counts.
+fn eleventy_output(folder: &Folder<'_>) -> Option<String> {
+    let code = config(folder, "eleventy").or_else(|| folder.read(".eleventy.js"))?;
+    folder_setting(code.rsplit_once("dir:")?.1.split('}').next()?, "output")
+}
+
+/// VitePress builds below the folder that its command names. Beside another build, it is only that project's manual.
+fn vitepress(package: &Package<'_>) -> Option<Program> {
+    let line = package.script("build").or_else(|| package.script("docs:build"))?;
+    let root = line.split_once("vitepress build")?.1.split_whitespace().next();
+    let root = root.filter(|word| word.starts_with(char::is_alphanumeric) && !word.contains(".."));
+    let folder = crate::folder::join(root.unwrap_or_default(), ".vitepress/dist");
+    let site = Some(Site { folder, spa: false });
+    let program = package.built(Program { site, ..Program::new("VitePress, as a static site") });
+    Some(if package.script("build").is_some() {
+        program
+    } else {
+        program.build_step(&package.in_folder(line))
+    })
+}
+
+/// The folder with the pages of a workspace's first application.
+fn angular_output(folder: &Folder<'_>) -> Option<String> {
+    let workspace = folder.read_json("angular.json")?;
+    let (name, project) =
+        workspace["projects"].as_object()?.iter().find(|(_, one)| one["projectType"] != "library")?;
+    let build = &project["architect"]["build"];
+    let path = &build["options"]["outputPath"];
+    let base =
+        path.as_str().or_else(|| path["base"].as_str()).map_or_else(|| format!("dist/{name}"), str::to_owned);
+    let is_application = build["builder"].as_str().is_some_and(|builder| builder.ends_with(":application"));
+    let below = path["browser"].as_str().unwrap_or(if is_application { "browser" } else { "" });
+    Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
+}
