@@ -3,7 +3,7 @@
 use super::package::Package;
 use super::{config, lacks_adapter, renderer};
 use crate::folder::Folder;
-use crate::program::{Program, Site};
+use crate::program::{Program, Site, quoted};
 
 /// Tools whose build makes a site: the package, the name, the folder, and whether it is a single-page app.
 const SITES: &[(&str, &str, &str, bool)] = &[
@@ -42,12 +42,55 @@ pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
         .or_else(|| angular_output(folder))
         .filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
     let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
-    Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+    let program =
+        package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) });
+    Some(match base_path(folder, tool) {
+        Some(base) => published_below(&package, program, &base),
+        None => program,
+    })
+}
+
+/// The path below which the pages expect their assets, as on GitHub Pages. It has no slash at either end.
+fn base_path(folder: &Folder<'_>, tool: &str) -> Option<String> {
+    let setting = |file: &str, key: &str| folder_setting(&config(folder, file)?, key);
+    let url = match tool {
+        "react-scripts" => folder.read_json("package.json")?["homepage"].as_str()?.to_owned(),
+        "@docusaurus/core" => setting("docusaurus", "baseUrl")?,
+        "@vue/cli-service" => setting("vue", "publicPath")?,
+        "next" => setting("next", "basePath")?,
+        "astro" | "vite" => setting(tool, "base")?,
+        _ => return None,
+    };
+    // Create React App takes only the path of a URL, and the others load the assets from that host.
+    let path = match url.split_once("://") {
+        Some((_, rest)) => rest.split_once('/').filter(|_| tool == "react-scripts")?.1,
+        None => &url,
+    };
+    let is_name = |name: &str| {
+        name.starts_with(|char: char| char.is_ascii_alphanumeric())
+            && name.chars().all(|char| char.is_ascii_alphanumeric() || "-_.".contains(char))
+    };
+    Some(path.trim_matches('/').to_owned()).filter(|path| path.split('/').all(is_name))
+}
+
+/// The files stay at the top too, where the edges look for a single-page app and for the rules.
+fn published_below(package: &Package<'_>, program: Program, base: &str) -> Program {
+    let output = program.site.as_ref().map(|site| quoted(&site.folder)).unwrap_or_default();
+    let step = format!(
+        "(cd ./{output} && copy=$(mktemp -d) && cp -a . \"$copy\" && rm -f \"$copy/_redirects\" \"$copy/_headers\" && \
+         mkdir -p {base} && cp -R \"$copy/.\" {base} && rm -r \"$copy\" && printf '\\n/ /{base}/ 302!\\n' >> _redirects)"
+    );
+    program.build_step(&package.in_folder(&step)).note(format!(
+        "note: the site is built for the path /{base}/, so it is published there. To serve it at /, remove that setting \
+         and the last line of `build.command`"
+    ))
 }
 
 /// The folder that a configuration gives to a key.
 fn folder_setting(code: &str, key: &str) -> Option<String> {
-    let name = code.split_once(&format!("{key}:"))?.1.trim_start().strip_prefix(['"', '\''])?;
+    let key = format!("{key}:");
+    let (at, _) = code.match_indices(&key).find(|(at, _)| !code[..*at].ends_with(char::is_alphanumeric))?;
+    let name = code[at + key.len()..].trim_start().strip_prefix(['"', '\''])?;
     Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
 }
 
@@ -84,4 +127,27 @@ fn angular_output(folder: &Folder<'_>) -> Option<String> {
     let is_application = build["builder"].as_str().is_some_and(|builder| builder.ends_with(":application"));
     let below = path["browser"].as_str().unwrap_or(if is_application { "browser" } else { "" });
     Some(crate::folder::join(base.trim_start_matches("./").trim_end_matches('/'), below))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn a_site_is_published_at_the_path_for_which_it_is_built() {
+        let vite = ("package.json", r#"{"scripts":{"build":"vite build"},"devDependencies":{"vite":"7"}}"#);
+        let config = |code| ("vite.config.ts", code);
+        let react = r#"{"homepage":"https://me.github.io/cv","scripts":{"build":"a"},"dependencies":{"react-scripts":"5"}}"#;
+        check(&[
+            (
+                &[vite, config("{ base: '/a/b-c/' }")],
+                &["mkdir -p a/b-c ", "/ /a/b-c/ 302!", "static = \"dist\""],
+            ),
+            (&[("package.json", react)], &["cd ./build", "/ /cv/ 302!"]),
+            (&[vite, config("{ base: './' }")], &["!302"]),
+            (&[vite, config("{ base: '/', database: 'a' }")], &["!302"]),
+            (&[vite, config("{ base: 'https://cdn.example.com/a/' }")], &["!302"]),
+            (&[vite, config("{ base: '/a;b/' }")], &["!302"]),
+        ]);
+    }
 }

@@ -7,7 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::out;
 use crate::watch::{advice, last_lines};
 use atoll_api_types::apps::AppStatus;
-use atoll_http_client::Client;
+use atoll_http_client::{Client, Limits};
 use atoll_identity::crypto_provider;
 use bytes::Bytes;
 use http::header::{ACCEPT, LOCATION};
@@ -22,6 +22,9 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIRECTS_MAX: usize = 5;
+const PAGE_TYPES: &str = "text/html,*/*";
+const PAGE_LIMITS: Limits = Limits { timeout: Duration::from_secs(10), body_bytes_max: 2 << 20 };
+const ASSETS_MAX: usize = 8;
 /// An app may listen before it has connected to its database.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
 const LOG_LINES: u32 = 30;
@@ -39,11 +42,11 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
         return Ok(());
     };
     let client = client(&url)?;
-    let mut answer = get(&client, &url).await;
+    let mut answer = get(&client, &url, PAGE_TYPES).await;
     for pause in RETRY_PAUSES {
         if answer.as_ref().is_ok_and(|(_, status)| status.is_server_error()) {
             tokio::time::sleep(pause).await;
-            answer = get(&client, &url).await;
+            answer = get(&client, &url, PAGE_TYPES).await;
         }
     }
     match answer {
@@ -62,17 +65,44 @@ pub(super) async fn check(api: &Api, app: &str, zone: Option<&str>) -> Outcome {
             "warning: {url} answers 404 Not Found. If the app has a page there, check `run` in atoll.toml"
         )),
         Ok((url, status)) if status.is_client_error() => out::note(&format!("note: {url} answers {status}")),
-        Ok(_) => {}
+        Ok((url, _)) => note_missing_asset(&client, &url).await,
         Err(cause) => out::note(&format!("warning: this machine gets no answer from {url}: {cause}")),
     }
     Ok(())
 }
 
+/// A page whose scripts or styles are missing answers 200, and is blank or bare in a browser.
+async fn note_missing_asset(client: &Client, url: &Uri) {
+    let Ok(request) = Request::get(url).header(ACCEPT, PAGE_TYPES).body(Bytes::new()) else { return };
+    let Ok(page) = client.fetch(request, PAGE_LIMITS).await else { return };
+    let page = String::from_utf8_lossy(page.body());
+    for asset in assets(&page).filter_map(|path| at_same_origin(url, path)).take(ASSETS_MAX) {
+        if matches!(get(client, &asset, "*/*").await, Ok((_, StatusCode::NOT_FOUND))) {
+            return out::note(&format!(
+                "warning: the page at {url} needs {}, which answers 404 Not Found. Check that the build makes that \
+                 file, and for which base path it builds the pages",
+                out::harmless(asset.path())
+            ));
+        }
+    }
+}
+
+/// The URLs of a page's scripts and style sheets.
+fn assets(page: &str) -> impl Iterator<Item = &str> {
+    let visible = page.split("<!--").map(|part| part.split_once("-->").map_or(part, |(_, rest)| rest));
+    let tags = visible.flat_map(|text| text.split('<')).filter_map(|rest| Some(rest.split_once('>')?.0));
+    tags.filter_map(|tag| {
+        let is_style = tag.starts_with("link") && tag.contains("stylesheet");
+        let key = if tag.starts_with("script") { " src=" } else { is_style.then_some(" href=")? };
+        tag.split_once(key)?.1.trim_start_matches(['"', '\'']).split(['"', '\'', ' ']).next()
+    })
+}
+
 /// Follows the redirects that stay at the app. Returns the last URL with its status.
-async fn get(client: &Client, first: &Uri) -> Result<(Uri, StatusCode), String> {
+async fn get(client: &Client, first: &Uri, accept: &str) -> Result<(Uri, StatusCode), String> {
     let (mut url, mut redirects) = (first.clone(), 0);
     loop {
-        let request = Request::get(&url).header(ACCEPT, "text/html,*/*").body(Bytes::new());
+        let request = Request::get(&url).header(ACCEPT, accept).body(Bytes::new());
         let response = client.send(request.map_err(|error| error.to_string())?, TIMEOUT).await;
         let response = response.map_err(|error| error.cause())?;
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
@@ -144,6 +174,13 @@ impl ServerCertVerifier for AnyServer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_needs_its_scripts_and_style_sheets() {
+        let page = r#"<link rel=icon href=/a.ico><link rel="stylesheet" href='/b.css'><!-- <script src="/c.js"> -->
+            <script>a < b</script><script type="module" src="/d.js"></script><img src="/e.png">"#;
+        assert_eq!(Vec::from_iter(assets(page)), ["/b.css", "/d.js"]);
+    }
 
     #[test]
     fn only_redirects_within_the_app_are_followed() {
