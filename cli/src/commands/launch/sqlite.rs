@@ -23,8 +23,10 @@ pub(super) async fn keep(services: &[Service], args: &DeployArgs, global: &Globa
     let mut has_volumes = false;
     for service in services {
         out::note(&format!("looking for the SQLite database of `{}`", service.name));
-        let paths = written_paths(&api, app.as_str(), &service.name).await?;
-        let mut is_kept = !paths.is_empty();
+        let findings = findings(&api, app.as_str(), &service.name).await?;
+        let mut is_kept = has_database(&findings);
+        let mut paths = Vec::from_iter(findings.iter().map(|path| volume_path(path)));
+        paths.dedup();
         for path in paths {
             let service = service.name.parse().ok();
             let volume = VolumeAddArgs { path, service, name: None, size: None, file: FILE.into() };
@@ -50,20 +52,24 @@ pub(super) async fn keep(services: &[Service], args: &DeployArgs, global: &Globa
     Ok(has_volumes)
 }
 
-/// Waits for the first data that a service writes outside its volumes, and returns the paths that would keep it.
-async fn written_paths(api: &Api, app: &str, service: &str) -> Outcome<Vec<String>> {
+/// Waits until a service has written a database outside its volumes, and returns the paths of all its data there.
+async fn findings(api: &Api, app: &str, service: &str) -> Outcome<Vec<String>> {
+    let mut findings = Vec::new();
     for _ in 0..POLLS_MAX {
         let status: AppStatus = api.get_as(&format!("/v1/status/{}", encode(app))).await?;
-        let instances = status.instances.iter().filter(|one| one.service == service && !one.draining);
-        let mut paths =
-            Vec::from_iter(instances.flat_map(|one| &one.ephemeral_data).map(|path| volume_path(path)));
-        paths.dedup();
-        if !paths.is_empty() {
-            return Ok(paths);
+        let instances = status.instances.into_iter().filter(|one| one.service == service && !one.draining);
+        findings = instances.flat_map(|one| one.ephemeral_data).collect();
+        if has_database(&findings) {
+            break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(Vec::new())
+    Ok(findings)
+}
+
+/// Hosts name a SQLite database by its file, and other data by its folder.
+fn has_database(findings: &[String]) -> bool {
+    findings.iter().any(|path| !path.ends_with('/'))
 }
 
 /// The path of a volume for a finding. Only a file with the ending of a database can be one by itself.
@@ -78,6 +84,12 @@ fn volume_path(found: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn uploads_are_no_sign_that_the_database_was_found() {
+        assert!(!has_database(&["uploads/".to_owned()]));
+        assert!(has_database(&["uploads/".to_owned(), "data/store".to_owned()]));
+    }
 
     #[test]
     fn other_data_than_a_database_file_is_kept_with_its_folder() {
