@@ -222,9 +222,13 @@ fn php_is_served_by_fpm_behind_nginx() {
     let folder = platform.scratch("php");
     let page =
         "<?php echo PHP_SAPI, ' ', $_SERVER['HTTPS'], ' ', $_SERVER['REQUEST_URI'], ' ', $_POST['a'] ?? '-';";
-    for (name, text) in
-        [("index.php", page), ("a.css", "p {}"), ("a.png", "<?php echo 'run';"), (".secret", ""), ("a.sql", "")]
-    {
+    for (name, text) in [
+        ("index.php", page),
+        ("a.css", "p {}"),
+        ("a.png", "<?php echo 'run';"),
+        (".secret", ""),
+        ("a.sql", ""),
+    ] {
         fs::write(folder.join(name), text).unwrap();
     }
     let _launched = platform.atoll().run_in(&folder, &["launch", "shop", "--yes"]).expect_code(0);
