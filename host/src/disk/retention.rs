@@ -8,7 +8,7 @@ mod expiry;
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure, remove_large_files};
+use super::writable::{WritableFolder, measure, remove_files};
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -18,7 +18,8 @@ use atoll_process::clock::unix_ms;
 use atoll_process::files::{private_dir, write_atomic};
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,8 @@ const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
 const SMALL_BYTES_MAX: u64 = 32 << 20;
 /// Maximum size of a run's other files together.
 const OTHER_BYTES_MAX: u64 = 64 << 20;
+/// A folder that can't be retained whole loses its files above this size.
+const LARGE_BYTES: u64 = 64 << 20;
 /// The age from which an archive without a description counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -56,6 +59,8 @@ pub(crate) struct RetentionRequest {
     pub instance: InstanceId,
     pub started_ms: u64,
     pub folders: Vec<WritableFolder>,
+    /// The `/tmp` of a program. Nothing of it is retained.
+    pub temporary: PathBuf,
     /// The paths of the volumes that its successor adds.
     pub claimed_paths: Vec<String>,
     pub data_paths: Vec<String>,
@@ -88,12 +93,12 @@ impl Retention {
         if self.file(&id, "json").exists() {
             return Vec::new();
         }
-        let (mut paths, mut notes, mut total) = (Vec::<String>::new(), Vec::new(), 0);
-        if request.is_eviction {
-            // They go in a moment anyway, and the disk may have no room for the archive until then.
-            let kept = [&request.claimed_paths[..], &request.data_paths].concat();
-            remove_large_files(&request.folders, OTHER_BYTES_MAX, &kept);
+        let mut others = small_files(request);
+        if request.is_eviction || self.check_room(UNCLAIMED_BYTES_MAX).is_err() {
+            remove_rest(request, &others);
         }
+        let (mut refused, mut notes) = self.remove_oversized(request);
+        let (mut paths, mut total) = (Vec::<String>::new(), 0);
         let mut seen = BTreeSet::new();
         let claimed = request.claimed_paths.iter().map(|path| (path, u64::MAX));
         for (path, limit) in claimed.chain(request.data_paths.iter().map(|path| (path, UNCLAIMED_BYTES_MAX)))
@@ -101,9 +106,9 @@ impl Retention {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
                 continue;
             }
-            match measure(&request.folders, path.as_ref())
-                .and_then(|usage| self.admit(usage.bytes, total, limit, request.is_eviction))
-            {
+            let usage =
+                refused.remove(path.as_str()).map_or_else(|| measure(&request.folders, path.as_ref()), Err);
+            match usage.and_then(|usage| self.admit(usage.bytes, total, limit, request.is_eviction)) {
                 Ok(0) => {}
                 Ok(bytes) => {
                     total += bytes;
@@ -121,7 +126,10 @@ impl Retention {
                 }
             }
         }
-        let others = self.other_files(request, &paths, total);
+        let other_bytes = others.values().sum::<u64>();
+        others.retain(|file, _| !paths.iter().any(|kept| file.starts_with(kept)));
+        let has_room = !others.is_empty() && self.check_room(total + other_bytes).is_ok();
+        let others = Vec::from_iter(others.into_keys().filter(|_| has_room));
         if !paths.is_empty() || !others.is_empty() {
             let is_silent = paths.is_empty();
             let names = paths.join("`, `");
@@ -137,20 +145,30 @@ impl Retention {
         notes
     }
 
-    /// The other files that fit beside `paths`, which take `bytes`.
-    fn other_files<'a>(&self, request: &'a RetentionRequest, paths: &[String], bytes: u64) -> Vec<&'a Path> {
-        let mut budget = OTHER_BYTES_MAX;
-        let files = request.other_files.iter().map(Path::new);
-        let files = files.filter(|file| !paths.iter().any(|kept| file.starts_with(kept)));
-        let files = Vec::from_iter(files.filter(|file| {
-            let rest = measure(&request.folders, file).ok().and_then(|usage| budget.checked_sub(usage.bytes));
-            rest.inspect(|rest| budget = *rest).is_some()
-        }));
-        if files.is_empty() || self.check_room(bytes + OTHER_BYTES_MAX - budget).is_err() {
-            Vec::new()
-        } else {
-            files
+    /// Removes the large files of the data that can't be retained whole, which would take the room of the rest. Returns
+    /// the paths that are gone, each with its cause, and a line for each folder that has lost files.
+    fn remove_oversized<'a>(
+        &self,
+        request: &'a RetentionRequest,
+    ) -> (BTreeMap<&'a str, io::Error>, Vec<String>) {
+        let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
+        let paths = BTreeSet::from_iter(&request.data_paths).into_iter();
+        let sized = paths.filter_map(|path| Some((path, measure(&request.folders, path.as_ref()).ok()?)));
+        let mut large = Vec::from_iter(sized.filter(|(_, usage)| usage.bytes > LARGE_BYTES));
+        large.sort_by_key(|(_, usage)| Reverse(usage.bytes));
+        let (mut refused, mut notes) = (BTreeMap::new(), Vec::new());
+        for (path, usage) in large {
+            let Err(cause) = self.admit(usage.bytes, 0, UNCLAIMED_BYTES_MAX, false) else { continue };
+            match remove_files(&request.folders, path.as_ref(), LARGE_BYTES, &claimed) {
+                0 => {}
+                count if usage.has_folder => notes.push(format!(
+                    "`{path}` could not be retained whole, because {cause}: its files above {} are lost ({count})",
+                    format_size(LARGE_BYTES)
+                )),
+                _ => drop(refused.insert(path.as_str(), cause)),
+            }
         }
+        (refused, notes)
     }
 
     fn admit(&self, bytes: u64, total: u64, limit: u64, is_eviction: bool) -> io::Result<u64> {
@@ -266,5 +284,72 @@ impl Retention {
     fn files(&self, ending: &'static str) -> impl Iterator<Item = PathBuf> {
         let all = self.folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         all.filter(move |file| file.extension().is_some_and(|own| own == ending))
+    }
+}
+
+/// The other files that fit into their budget, with their sizes.
+fn small_files(request: &RetentionRequest) -> BTreeMap<&Path, u64> {
+    let mut budget = OTHER_BYTES_MAX;
+    let fitting = request.other_files.iter().map(Path::new).filter_map(|file| {
+        let bytes = measure(&request.folders, file).ok()?.bytes;
+        budget = budget.checked_sub(bytes)?;
+        Some((file, bytes))
+    });
+    fitting.collect()
+}
+
+/// Removes all that will not be retained. It goes at the next start anyway, and may be what has filled the disk.
+fn remove_rest(request: &RetentionRequest, others: &BTreeMap<&Path, u64>) {
+    let data = request.claimed_paths.iter().chain(&request.data_paths).map(Path::new);
+    remove_files(&request.folders, "".as_ref(), 0, &data.chain(others.keys().copied()).collect());
+    let temporary = WritableFolder { source: request.temporary.clone(), target: PathBuf::new() };
+    remove_files(&[temporary], "".as_ref(), 0, &BTreeSet::new());
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn what_has_filled_the_disk_goes_before_the_data_is_copied() {
+        let root = tempfile::tempdir().unwrap();
+        let files = [
+            ("files/a.db", 10),
+            ("files/notes.txt", 10),
+            ("files/uploads/small", 10),
+            ("files/uploads/large", 2 << 30),
+            ("files/large.db", 2 << 30),
+            ("files/debug.log", 10),
+            ("tmp/large", 2 << 30),
+        ];
+        for (name, bytes) in files {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            File::create(path).unwrap().set_len(bytes).unwrap();
+        }
+        let retention = Retention::new(root.path(), &Metrics::default());
+        let notes = retention.retain(&RetentionRequest {
+            cluster: "acme/shop/web".parse().unwrap(),
+            instance: InstanceId::from_parts(1, 1),
+            started_ms: unix_ms(),
+            folders: vec![WritableFolder { source: root.path().join("files"), target: PathBuf::new() }],
+            temporary: root.path().join("tmp"),
+            claimed_paths: Vec::new(),
+            data_paths: ["a.db", "large.db", "uploads/"].map(str::to_owned).into(),
+            other_files: vec!["notes.txt".to_owned()],
+            is_eviction: true,
+        });
+        let exists = files.map(|(name, _)| root.path().join(name).exists());
+        assert_eq!(exists, [true, true, true, false, false, false, false]);
+        let starts = [
+            "`uploads/` could not be retained whole",
+            "`large.db` is lost",
+            "`a.db`, `uploads/` is retained",
+        ];
+        assert!(
+            notes.len() == 3 && notes.iter().zip(starts).all(|(note, start)| note.starts_with(start)),
+            "{notes:?}"
+        );
     }
 }

@@ -7,6 +7,7 @@ use rustix::fs::{
     statx, unlinkat,
 };
 use rustix::io::Errno;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
@@ -77,19 +78,27 @@ pub(crate) fn measure(folders: &[WritableFolder], path: &Path) -> io::Result<Usa
     Ok(usage)
 }
 
-/// Removes the files above a size, except for those at or below the paths to keep. What it can't reach stays.
-pub(crate) fn remove_large_files(folders: &[WritableFolder], bytes_min: u64, kept: &[String]) {
+/// Removes the files above a size at or below a path, unless they are kept. Returns their number. What it can't reach
+/// stays.
+pub(crate) fn remove_files(
+    folders: &[WritableFolder],
+    path: &Path,
+    bytes_min: u64,
+    kept: &BTreeSet<&Path>,
+) -> usize {
+    let mut count = 0;
     let mut remove = |entry: &Entry<'_>| {
-        let is_large =
-            entry.file_type() == FileType::RegularFile && entry.stat.st_size.unsigned_abs() > bytes_min;
-        if is_large && !kept.iter().any(|path| entry.path.starts_with(path)) {
-            let _stays = unlinkat(entry.parent, entry.name, AtFlags::empty()).is_err();
-        }
+        let is_removed = entry.file_type() == FileType::RegularFile
+            && entry.stat.st_size.unsigned_abs() > bytes_min
+            && !entry.path.ancestors().any(|path| kept.contains(path))
+            && unlinkat(entry.parent, entry.name, AtFlags::empty()).is_ok();
+        count += usize::from(is_removed);
         Ok(())
     };
     for folder in folders.chunks(1) {
-        let _is_partial = walk(folder, &folder[0].target, &mut remove).is_err();
+        let _is_partial = walk(folder, path, &mut remove).is_err();
     }
+    count
 }
 
 fn unix_ms(time: StatxTimestamp) -> u64 {
@@ -182,7 +191,8 @@ mod tests {
                 [("debug.log", "large"), ("small", ""), ("data/a.db", "large"), ("link/other", "large")];
             files.iter().for_each(|(name, text)| std::fs::write(root.path().join(name), text).unwrap());
             let folders = [WritableFolder { source: root.path().to_owned(), target: target.into() }];
-            remove_large_files(&folders, 1, &[format!("{target}data")]);
+            let kept = PathBuf::from(format!("{target}data"));
+            assert_eq!(remove_files(&folders, "".as_ref(), 1, &BTreeSet::from([kept.as_path()])), 1);
             assert_eq!(files.map(|(name, _)| root.path().join(name).exists()), [false, true, true, true]);
         }
     }

@@ -1,7 +1,7 @@
 //! Looks again and again for data that a program keeps outside its volumes, and retains that when the program ends.
 
 use super::Instance;
-use crate::disk::ephemeral;
+use crate::disk::ephemeral::{self, EphemeralStorage};
 use crate::disk::ephemeral_data::{EphemeralData, WrittenFiles};
 use crate::disk::image::{DiskImage, Provisioning};
 use crate::disk::retention::{Retention, RetentionRequest};
@@ -117,6 +117,7 @@ impl Instance {
             cluster: self.saved.cluster.clone(),
             instance: self.saved.instance.clone(),
             folders: self.context.writable_folders(&self.saved),
+            temporary: EphemeralStorage::new(&self.folder, &self.saved).temporary(),
             claimed_paths: self.claimed_paths(),
             // An image declares these as `VOLUME`, whatever their files look like.
             data_paths: self.saved.ephemeral_paths.clone(),
