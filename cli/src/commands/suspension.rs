@@ -21,6 +21,10 @@ pub(super) async fn suspend(name: &OrgName, no_wait: bool, global: &Global) -> O
     let api = api_to_change(global)?;
     let org = api.change(Method::PUT, &path(name), None).await?;
     note_backups(&api, name).await;
+    out::note(
+        "warning: files that its programs have written outside volumes are discarded, as at a restart. For three days, \
+         its members get databases and uploads among them with `atoll volumes retained APP`",
+    );
     if no_wait {
         report(
             &org,
@@ -32,7 +36,9 @@ pub(super) async fn suspend(name: &OrgName, no_wait: bool, global: &Global) -> O
         report(
             &org,
             global,
-            &format!("{name} is suspended, and keeps its data; `atoll orgs resume {name}` starts it again"),
+            &format!(
+                "{name} is suspended, and keeps its volumes; `atoll orgs resume {name}` starts it again"
+            ),
         );
     }
     Ok(())
