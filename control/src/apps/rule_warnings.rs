@@ -32,7 +32,10 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
-    warnings.extend(replaced.iter().filter_map(lost_identity));
+    warnings.extend(replaced.iter().filter_map(changed_identity));
+    let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
+    let called = replaced.iter().filter(may_be_called);
+    warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_protocol(one)]).flatten());
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
@@ -181,15 +184,49 @@ fn replaced_services<'a>(change: &Change<'_>, org: &OrgName, app: &'a CompiledAp
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(with_spec).collect()
 }
 
-fn lost_identity(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let name = &service.cluster.service;
     let paths = match new.image.is_none() && !new.volumes.is_empty() {
         true => ". So does the path of its volumes, so absolute paths that it has stored stop working",
         false => "",
     };
-    (old.network_identity && !new.network_identity).then(|| {
+    match (old.network_identity, new.network_identity) {
+        (true, false) => Some(format!(
+            "`{name}` loses its network identity: its callers come from 127.0.0.1 again, which many servers trust, and its \
+             hostname changes{paths}"
+        )),
+        (false, true) if !old.volumes.is_empty() => Some(format!(
+            "`{name}` gets a network identity, and its hostname changes: a server that keeps its data under that name, as \
+             RabbitMQ does, starts empty. To keep the former name, set `hostname`"
+        )),
+        _ => None,
+    }
+}
+
+/// Warns that callers know a service's ports from its previous revision until a release is promoted.
+fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let numbers = |spec: &ServiceSpec| {
+        BTreeSet::from_iter(spec.ports.values().map(|named| named.port).chain(spec.fixed_port()))
+    };
+    let number = *numbers(new).difference(&numbers(old)).next().filter(|_| starts_release(service, new))?;
+    Some(format!(
+        "until the release of `{}` is promoted, calls to its new port {number} can be refused: change its callers in a \
+         later deploy, or deploy this change with the strategy `rolling`",
+        service.cluster.service
+    ))
+}
+
+/// Warns that instances refuse the protocol of another revision, unless it comes from their own app.
+fn changed_protocol(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let serves_siblings = old.network_identity && new.network_identity;
+    let callers = if serves_siblings { "other apps" } else { "other services" };
+    let port = match old.protocol.is_http() && new.fixed_port() != Some(80) {
+        true => "; port 80 no longer leads to it",
+        false => "",
+    };
+    (old.protocol.is_http() != new.protocol.is_http()).then(|| {
         format!(
-            "`{}` loses its network identity: its callers come from 127.0.0.1 again, which many servers trust, and its \
-             hostname changes{paths}",
+            "`{}` changes its protocol, so calls of {callers} can be refused while instances of both revisions run{port}",
             service.cluster.service
         )
     })
