@@ -306,14 +306,8 @@ impl Inbound {
             }
             PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
         }
-        if carried != PayloadKind::Http && port == InboundPort::Main {
-            let called = access::port_by_number(&head.headers, &source, &self.serving.borrow());
-            // Where nothing listens at the new number, the former main port serves until its instance is replaced.
-            if let Some((called, _)) = called.filter(|(called, _)| *called != port)
-                && boxed(|| self.listens_at(from, called, carried == PayloadKind::Datagrams)).await
-            {
-                port = called;
-            }
+        if carried != PayloadKind::Http {
+            port = boxed(|| self.listening_port(&head.headers, &source, (from, port), carried)).await;
         }
         let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
         let is_connection = carried != PayloadKind::Http || upgrade.is_some();
@@ -433,6 +427,26 @@ impl Inbound {
         }
     }
 
+    /// A program may listen at the called number although its revision does not declare that. Otherwise the port with the
+    /// same role serves, until its instance is replaced.
+    async fn listening_port(
+        &self,
+        fields: &HeaderMap,
+        source: &Source,
+        (from, port): (Ipv4Addr, InboundPort),
+        payload: PayloadKind,
+    ) -> InboundPort {
+        let number = {
+            let serving = self.serving.borrow();
+            access::called_number(fields, source, &serving)
+                .filter(|number| serving.number_of(port) != Some(*number))
+        };
+        match number.map(|number| InboundPort::Undeclared { number, is_http: false }) {
+            Some(called) if self.listens_at(from, called, payload == PayloadKind::Datagrams).await => called,
+            _ => port,
+        }
+    }
+
     async fn listens_at(&self, from: Ipv4Addr, port: InboundPort, is_udp: bool) -> bool {
         match port {
             _ if !is_udp => self.probe(from, port).await.is_ok(),
@@ -440,7 +454,7 @@ impl Inbound {
                 let network = self.serving.borrow().network.clone();
                 network.is_some_and(|network| network.udp_binding(number) == PortBinding::Open)
             }
-            InboundPort::Main | InboundPort::Named(_) => true,
+            InboundPort::Main | InboundPort::Named(_) | InboundPort::OtherProtocol { .. } => true,
         }
     }
 

@@ -79,22 +79,49 @@ pub(crate) enum InboundPort {
         number: u16,
         is_http: bool,
     },
+    /// A declared port that is called with the protocol which it has in another revision.
+    OtherProtocol {
+        number: u16,
+        is_http: bool,
+    },
 }
 
 impl InboundConfig {
     /// The address and protocol of a port. An undeclared one on loopback stays private, as under Docker.
     pub(crate) fn port(&self, port: InboundPort) -> Option<(SocketAddr, Protocol)> {
-        Some(match port {
-            InboundPort::Main => (self.address?, self.protocol),
+        let address = match port {
+            InboundPort::Undeclared { .. } => self.network.as_ref().and(self.own_address)?.into(),
+            _ => self.address?.ip(),
+        };
+        Some((SocketAddr::new(address, self.number_of(port)?), self.protocol_of(port)))
+    }
+
+    pub(crate) fn number_of(&self, port: InboundPort) -> Option<u16> {
+        match port {
+            InboundPort::Main => Some(self.address?.port()),
+            InboundPort::Named(index) => Some(self.ports.get(index)?.1.port),
+            InboundPort::Undeclared { number, .. } | InboundPort::OtherProtocol { number, .. } => {
+                Some(number)
+            }
+        }
+    }
+
+    pub(crate) fn protocol_of(&self, port: InboundPort) -> Protocol {
+        match port {
+            InboundPort::Main => self.protocol,
             InboundPort::Named(index) => {
-                let (_, named) = self.ports.get(index)?;
-                (SocketAddr::new(self.address?.ip(), named.port), named.protocol)
+                self.ports.get(index).map_or(self.protocol, |(_, named)| named.protocol)
             }
-            InboundPort::Undeclared { number, is_http } => {
-                let protocol = if is_http { Protocol::Http } else { Protocol::Tcp };
-                ((self.network.as_ref().and(self.own_address)?, number).into(), protocol)
+            InboundPort::Undeclared { is_http, .. } | InboundPort::OtherProtocol { is_http, .. } => {
+                if is_http { Protocol::Http } else { Protocol::Tcp }
             }
-        })
+        }
+    }
+
+    /// The declared port with a number. As for callers, a named one goes first.
+    pub(crate) fn declared_at(&self, number: u16) -> Option<InboundPort> {
+        let named = self.ports.iter().position(|(_, named)| named.port == number).map(InboundPort::Named);
+        named.or_else(|| (self.address?.port() == number).then_some(InboundPort::Main))
     }
 
     /// Whether a caller's instances may be members of the same cluster as this one.

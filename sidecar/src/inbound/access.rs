@@ -73,29 +73,7 @@ pub(super) fn authorize_request(
         return Err(DenyCause::Cluster);
     }
     let carried = PayloadKind::of(&head.method, &head.headers);
-    let (port, protocol) = match head.headers.get(headers::PORT) {
-        None => (InboundPort::Main, serving.protocol),
-        Some(asked) => {
-            let named = asked.to_str().ok().and_then(|asked| further_port(asked, carried, &source, serving));
-            match named.or_else(|| port_by_number(&head.headers, &source, serving)) {
-                Some(found) => found,
-                None if matches!(carried, PayloadKind::PortQuery { .. }) => {
-                    (InboundPort::Main, serving.protocol)
-                }
-                None => return Err(DenyCause::Port),
-            }
-        }
-    };
-    let suits = match carried {
-        PayloadKind::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
-        PayloadKind::Bytes => protocol == Protocol::Tcp,
-        PayloadKind::Datagrams => matches!(protocol, Protocol::Tcp | Protocol::Udp),
-        PayloadKind::Probe => protocol.is_http(),
-        PayloadKind::PortQuery { .. } => true,
-    };
-    if !suits {
-        return Err(DenyCause::Protocol);
-    }
+    let port = select_port(&head.headers, carried, &source, serving)?;
     let policy = serving.policy.as_ref();
     let caller = match &source {
         Source::Public => Caller::Public,
@@ -125,46 +103,55 @@ pub(super) fn authorize_request(
     Ok((source, carried, port))
 }
 
-/// Whether rules that list requests apply. They are about declared ports.
+/// Whether rules that list requests apply. They are about the ports that are declared for HTTP.
 pub(super) fn is_request(payload: PayloadKind, port: InboundPort) -> bool {
-    payload == PayloadKind::Http && !matches!(port, InboundPort::Undeclared { .. })
+    payload == PayloadKind::Http && matches!(port, InboundPort::Main | InboundPort::Named(_))
 }
 
-/// The instance's own port with the number that a service of its app has called, whatever that is in other revisions.
-pub(super) fn port_by_number(
+/// Finds the port for a call. Callers go by the ports of the service, which during a deploy are not those of each instance.
+fn select_port(
     fields: &HeaderMap,
-    source: &Source,
-    serving: &InboundConfig,
-) -> Option<(InboundPort, Protocol)> {
-    let text = fields.get(headers::PORT_NUMBER)?.to_str().ok()?;
-    let undeclared @ (InboundPort::Undeclared { number, .. }, _) =
-        further_port(text, PayloadKind::Bytes, source, serving)?
-    else {
-        return None;
-    };
-    if serving.address?.port() == number {
-        return Some((InboundPort::Main, serving.protocol));
-    }
-    let named =
-        serving.ports.iter().position(|(_, named)| named.port == number && named.protocol == Protocol::Tcp);
-    Some(named.map_or(undeclared, |index| (InboundPort::Named(index), Protocol::Tcp)))
-}
-
-/// Finds a port by its name. With a network identity, the app's own services can also give any number.
-fn further_port(
-    asked: &str,
     payload: PayloadKind,
     source: &Source,
     serving: &InboundConfig,
-) -> Option<(InboundPort, Protocol)> {
-    if let Some(index) = serving.ports.iter().position(|(name, _)| name.as_str() == asked) {
-        return Some((InboundPort::Named(index), serving.ports[index].1.protocol));
+) -> Result<InboundPort, DenyCause> {
+    let reaches_all = reaches_all_ports(source, serving);
+    let undeclared = |number| InboundPort::Undeclared { number, is_http: payload == PayloadKind::Http };
+    let by_name = match fields.get(headers::PORT).map(|name| name.to_str().unwrap_or_default()) {
+        None => Some(InboundPort::Main),
+        Some(name) => match serving.ports.iter().position(|(own, _)| own.as_str() == name) {
+            Some(index) => Some(InboundPort::Named(index)),
+            None => name.parse().ok().filter(|_| reaches_all).map(undeclared),
+        },
+    };
+    let by_number = called_number(fields, source, serving)
+        .filter(|number| by_name.and_then(|port| serving.number_of(port)) != Some(*number))
+        .and_then(|number| {
+            serving.declared_at(number).or_else(|| by_name.is_none().then(|| undeclared(number)))
+        });
+    let Some(port) = by_number.or(by_name) else {
+        let is_query = matches!(payload, PayloadKind::PortQuery { .. });
+        return is_query.then_some(InboundPort::Main).ok_or(DenyCause::Port);
+    };
+    if payload.suits(serving.protocol_of(port)) {
+        return Ok(port);
     }
-    let is_sibling = matches!(source, Source::Service(caller) if caller.app == serving.cluster.app);
-    let number = asked.parse().ok().filter(|_| is_sibling && serving.own_address.is_some())?;
-    // The forward proxy has read a request; all other callers send a byte stream.
-    let is_http = payload == PayloadKind::Http;
-    Some((InboundPort::Undeclared { number, is_http }, if is_http { Protocol::Http } else { Protocol::Tcp }))
+    // The app's own services may use any port as they like.
+    let number = serving.number_of(port).filter(|_| reaches_all && !payload.is_query());
+    let number = number.ok_or(DenyCause::Protocol)?;
+    Ok(InboundPort::OtherProtocol { number, is_http: payload == PayloadKind::Http })
+}
+
+/// With a network identity, the app's own services can call any number.
+fn reaches_all_ports(source: &Source, serving: &InboundConfig) -> bool {
+    serving.own_address.is_some()
+        && matches!(source, Source::Service(caller) if caller.app == serving.cluster.app)
+}
+
+/// The number at which a service of the app has called a declared port.
+pub(super) fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
+    let value = fields.get(headers::PORT_NUMBER).filter(|_| reaches_all_ports(source, serving))?;
+    value.to_str().ok()?.parse().ok()
 }
 
 /// What a request carries.
@@ -185,6 +172,16 @@ impl PayloadKind {
     /// Whether a request is a question to the sidecar, and so says nothing about the program.
     pub(super) fn is_query(self) -> bool {
         matches!(self, Self::Probe | Self::PortQuery { .. })
+    }
+
+    fn suits(self, protocol: Protocol) -> bool {
+        match self {
+            Self::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
+            Self::Bytes => protocol == Protocol::Tcp,
+            Self::Datagrams => matches!(protocol, Protocol::Tcp | Protocol::Udp),
+            Self::Probe => protocol.is_http(),
+            Self::PortQuery { .. } => true,
+        }
     }
 
     pub(super) fn of(method: &http::Method, fields: &HeaderMap) -> Self {

@@ -96,7 +96,8 @@ impl Mesh {
                 if !may_have_listener
                     || !Box::pin(self.has_listener(&target, status, port, transport)).await =>
             {
-                let is_by_number = reaches_all && !may_have_listener && !found.protocol.is_http();
+                let is_default = found.protocol.is_http() && port == 80;
+                let is_by_number = reaches_all && !may_have_listener && !is_default;
                 found.target.number = is_by_number.then_some(port);
                 found
             }

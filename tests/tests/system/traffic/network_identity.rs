@@ -241,6 +241,52 @@ fn a_port_keeps_its_number_at_an_old_instance_while_it_becomes_the_main_one() {
 }
 
 #[test]
+fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let services = [
+        ("caller", ":7000", "port = false"),
+        // A server on `::1` shows itself by the form of its callers' addresses.
+        ("db", "::1:7001 :7002", "port = 7001\nprotocol = 'tcp'\nports = { admin = 7002 }"),
+        ("api", "127.0.0.1:8001", "port = 8001\nprotocol = 'http'"),
+        ("raw", "127.0.0.1:8002", "port = 8002\nprotocol = 'tcp'"),
+    ];
+    deploy(&platform, "shop", &services, "");
+    let file = platform.scratch("shop").join("atoll.toml");
+    // The new instances never become healthy, so the old ones stay in service.
+    let changes = [
+        ("::1:7001", ":1"),
+        ("\":7002", "\":2"),
+        ("127.0.0.1:800", ":900"),
+        ("port = 7001", "port = 7002"),
+        ("admin = 7002", "admin = 7001"),
+        ("8001\nprotocol = 'http'", "8001\nprotocol = 'tcp'"),
+        ("8002\nprotocol = 'tcp'", "8002\nprotocol = 'http'"),
+    ];
+    let next = changes.iter().fold(fs::read_to_string(&file).unwrap(), |text, (old, new)| {
+        assert!(text.contains(old), "{old}");
+        text.replace(old, new)
+    });
+    fs::write(&file, next).unwrap();
+    let begun = platform.atoll().run(&["deploy", "--no-wait", "-f", file.to_str().unwrap()]).expect_code(0);
+    assert!(begun.stderr.contains("`api` changes its protocol, so calls of other apps"), "{begun:?}");
+    let call = |call| evaluate(&platform, "shop/caller", call);
+    wait_until("callers know the new protocols", SOON, || {
+        call("tcp('api', 80) == 'refused' != tcp('raw', 80)") == "True"
+    });
+    for (expression, start) in [
+        ("tcp('db', 7001)", "64:"),
+        ("udp('db', 7002)", "24"),
+        ("tcp('db', 7002)", "24"),
+        ("tcp('api', 8001)", "24"),
+        ("tcp('raw', 8002)", "24"),
+    ] {
+        let response = call(expression);
+        assert!(response.starts_with(start), "{expression}: {response}");
+    }
+}
+
+#[test]
 fn an_instance_reaches_its_public_url_on_the_developer_s_machine() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
