@@ -40,6 +40,9 @@ pub(super) async fn list(app: Option<String>, global: &Global) -> Outcome {
         })
     };
     out::table(&COLUMNS, &Vec::from_iter(list.archives.iter().map(row)), "no retained data");
+    for RetainedDataView { id, losses, .. } in &list.archives {
+        losses.iter().for_each(|loss| out::note(&out::harmless(&format!("warning: {id}: {loss}"))));
+    }
     for host in &list.unreachable_hosts {
         out::note(&format!("warning: host {} does not answer, and may have more", out::cell(host)));
     }
@@ -79,7 +82,7 @@ async fn await_drains(api: &Api, app: &str) {
 }
 
 fn describe(app: &str, archive: &RetainedDataView, is_deployed: bool) -> Vec<String> {
-    let RetainedDataView { id, service, paths, adopted_paths, .. } = archive;
+    let RetainedDataView { id, service, paths, adopted_paths, losses, .. } = archive;
     let mut lines = Vec::from_iter(adopted_paths.iter().map(|path| match is_deployed {
         true => format!("{app}/{service}: its new volume has the files of `{path}`"),
         false => format!(
@@ -89,13 +92,15 @@ fn describe(app: &str, archive: &RetainedDataView, is_deployed: bool) -> Vec<Str
     }));
     let is_left = |path: &&String| !adopted_paths.iter().any(|adopted| Path::new(path).starts_with(adopted));
     let left = Vec::from_iter(paths.iter().filter(is_left).map(String::as_str));
+    let content = if losses.is_empty() { "that data, and its other new files" } else { "a part of its data" };
     lines.extend((!left.is_empty()).then(|| {
         format!(
             "warning: {app}/{service} goes on without `{}`; for three days, `atoll volumes download {id} --app {app}` \
-             gets that data, and its other new files",
+             gets {content}",
             left.join("`, `")
         )
     }));
+    lines.extend(losses.iter().map(|loss| format!("warning: {app}/{service}: {loss}")));
     lines
 }
 

@@ -22,8 +22,9 @@ pub(super) async fn suspend(name: &OrgName, no_wait: bool, global: &Global) -> O
     let org = api.change(Method::PUT, &path(name), None).await?;
     note_backups(&api, name).await;
     out::note(
-        "warning: files that its programs have written outside volumes are discarded, as at a restart. For three days, \
-         its members get databases and uploads among them with `atoll volumes retained APP`",
+        "warning: files that its programs have written outside volumes are discarded, as at a restart. Hosts keep \
+         databases and uploads among them for three days, as far as they have room: `atoll volumes retained APP` lists \
+         those, and what is lost",
     );
     if no_wait {
         report(

@@ -221,4 +221,6 @@ pub struct RetainedDataView {
     pub paths: Vec<String>,
     /// The folders that a new volume has got.
     pub adopted_paths: Vec<String>,
+    /// A sentence for each part of the data that the archive lacks.
+    pub losses: Vec<String>,
 }

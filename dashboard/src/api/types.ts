@@ -2669,6 +2669,8 @@ export type RetainedDataView = {
   host: string;
   id: string;
   instance: string;
+  /** A sentence for each part of the data that the archive lacks. */
+  losses: string[];
   /** Its databases and uploads, as the program has seen them. The archive also has other files that it has written. */
   paths: string[];
   service: string;

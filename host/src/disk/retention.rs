@@ -4,11 +4,13 @@
 
 mod archive;
 mod expiry;
+mod selection;
+mod trimming;
 
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure, remove_files};
+use super::writable::{WritableFolder, measure};
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -17,24 +19,20 @@ use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
 use atoll_process::files::{private_dir, write_atomic};
 use prometheus_client::metrics::gauge::Gauge;
+use rustix::fs::{FallocateFlags, fallocate};
+use selection::SMALL_BYTES_MAX;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const FOLDER: &str = "retained";
-/// Maximum size of a run's files that no volume waits for: the next start waits for their copy.
-const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
-/// So much of a run's data may go into the platform's reserve: an eviction always finds the disk that low.
-const SMALL_BYTES_MAX: u64 = 32 << 20;
-/// Maximum size of a run's other files together.
-const OTHER_BYTES_MAX: u64 = 64 << 20;
-/// A folder that can't be retained whole loses its files above this size.
-const LARGE_BYTES: u64 = 64 << 20;
+/// Holds the room for small archives, in case that something else fills the disk.
+const BALLAST_FILE: &str = "ballast";
 /// The age from which an archive without a description counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -50,6 +48,9 @@ pub(crate) struct RetainedArchive {
     pub paths: Vec<String>,
     /// The paths that a volume has got.
     pub adopted_paths: Vec<String>,
+    /// A sentence for each part of the data that the archive lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<String>,
 }
 
 /// A run of a program that has ended, and the paths to keep of it.
@@ -77,13 +78,15 @@ pub(crate) struct Retention {
     bytes: Gauge,
     /// Guards the descriptions.
     changing: Arc<Mutex<()>>,
+    /// The part of the ballast's room that no archive has taken yet.
+    ballast_bytes: Arc<AtomicU64>,
 }
 
 impl Retention {
     pub(crate) fn new(data_dir: &Path, metrics: &Metrics) -> Self {
         let help = "Archives of the data that programs have left outside their volumes";
         let bytes = metrics.gauge("atoll_host_retained_data_bytes", help);
-        Self { folder: data_dir.join(FOLDER), bytes, changing: Arc::default() }
+        Self { folder: data_dir.join(FOLDER), bytes, changing: Arc::default(), ballast_bytes: Arc::default() }
     }
 
     /// Archives the paths for which there is room. Returns the lines for the program's output.
@@ -93,94 +96,79 @@ impl Retention {
         if self.file(&id, "json").exists() {
             return Vec::new();
         }
-        let mut others = small_files(request);
-        if request.is_eviction || self.check_room(UNCLAIMED_BYTES_MAX).is_err() {
-            remove_rest(request, &others);
-        }
-        let (mut refused, mut notes) = self.remove_oversized(request);
-        let (mut paths, mut total) = (Vec::<String>::new(), 0);
-        let mut seen = BTreeSet::new();
-        let claimed = request.claimed_paths.iter().map(|path| (path, u64::MAX));
-        for (path, limit) in claimed.chain(request.data_paths.iter().map(|path| (path, UNCLAIMED_BYTES_MAX)))
-        {
+        let space = private_dir(&self.folder).and_then(|()| DiskSpace::of(&self.folder));
+        let (others, mut losses) = trimming::trim(request, space.ok());
+        let (mut paths, mut total, mut seen) = (Vec::<String>::new(), 0, BTreeSet::new());
+        for path in request.claimed_paths.iter().chain(&request.data_paths) {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
                 continue;
             }
-            let usage =
-                refused.remove(path.as_str()).map_or_else(|| measure(&request.folders, path.as_ref()), Err);
-            match usage.and_then(|usage| self.admit(usage.bytes, total, limit, request.is_eviction)) {
+            match measure(&request.folders, path.as_ref())
+                .and_then(|usage| self.admit(usage.bytes, total, request.is_eviction))
+            {
                 Ok(0) => {}
                 Ok(bytes) => {
                     total += bytes;
                     paths.push(path.clone());
                 }
-                Err(cause) => {
-                    // Without its log, a SQLite database is outdated, or has no tables at all.
-                    let database = paths.iter().find(|kept| with_journals(kept, true).contains(path));
-                    let effect = database
-                        .map(|database| format!(". The retained `{database}` is incomplete without it"));
-                    notes.push(format!(
-                        "`{path}` is lost, and could not be retained: {cause}{}",
-                        effect.unwrap_or_default()
-                    ));
-                }
+                Err(cause) => losses.push(trimming::loss(path, &paths, cause)),
             }
         }
-        let other_bytes = others.values().sum::<u64>();
-        others.retain(|file, _| !paths.iter().any(|kept| file.starts_with(kept)));
-        let has_room = !others.is_empty() && self.check_room(total + other_bytes).is_ok();
-        let others = Vec::from_iter(others.into_keys().filter(|_| has_room));
-        if !paths.is_empty() || !others.is_empty() {
-            let is_silent = paths.is_empty();
-            let names = paths.join("`, `");
-            let note = match self.write(&id, request, paths, &others) {
-                Ok(()) => format!("`{names}` is retained for three days: `atoll volumes download {id}`"),
-                Err(cause) => {
-                    let _absent = fs::remove_file(self.file(&id, "tar"));
-                    format!("`{names}` is lost, and could not be retained: {cause}")
-                }
-            };
-            notes.extend((!is_silent).then_some(note));
-        }
-        notes
-    }
-
-    /// Removes the large files of the data that can't be retained whole, which would take the room of the rest. Returns
-    /// the paths that are gone, each with its cause, and a line for each folder that has lost files.
-    fn remove_oversized<'a>(
-        &self,
-        request: &'a RetentionRequest,
-    ) -> (BTreeMap<&'a str, io::Error>, Vec<String>) {
-        let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
-        let paths = BTreeSet::from_iter(&request.data_paths).into_iter();
-        let sized = paths.filter_map(|path| Some((path, measure(&request.folders, path.as_ref()).ok()?)));
-        let mut large = Vec::from_iter(sized.filter(|(_, usage)| usage.bytes > LARGE_BYTES));
-        large.sort_by_key(|(_, usage)| Reverse(usage.bytes));
-        let (mut refused, mut notes) = (BTreeMap::new(), Vec::new());
-        for (path, usage) in large {
-            let Err(cause) = self.admit(usage.bytes, 0, UNCLAIMED_BYTES_MAX, false) else { continue };
-            match remove_files(&request.folders, path.as_ref(), LARGE_BYTES, &claimed) {
-                0 => {}
-                count if usage.has_folder => notes.push(format!(
-                    "`{path}` could not be retained whole, because {cause}: its files above {} are lost ({count})",
-                    format_size(LARGE_BYTES)
-                )),
-                _ => drop(refused.insert(path.as_str(), cause)),
+        let others = match self.admit(others.iter().map(|file| file.bytes).sum(), total, request.is_eviction)
+        {
+            Ok(_) => Vec::from_iter(others.iter().map(|file| file.path.as_path())),
+            Err(cause) => {
+                losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
+                Vec::new()
             }
+        };
+        if paths.is_empty() && others.is_empty() && losses.is_empty() {
+            return Vec::new();
         }
-        (refused, notes)
+        let (is_silent, names) = (paths.is_empty(), paths.join("`, `"));
+        let note = match self.write(&id, request, (paths, &others), &losses) {
+            Ok(()) => format!("`{names}` is retained for three days: `atoll volumes download {id}`"),
+            Err(cause) => {
+                let _absent = fs::remove_file(self.file(&id, "tar"));
+                losses.extend((!is_silent).then(|| trimming::loss(&names, &[], cause)));
+                // The description alone may fit, and tells the deploy.
+                let _is_logged = self.write(&id, request, (Vec::new(), &[]), &losses).is_err();
+                return losses;
+            }
+        };
+        losses.extend((!is_silent).then_some(note));
+        losses
     }
 
-    fn admit(&self, bytes: u64, total: u64, limit: u64, is_eviction: bool) -> io::Result<u64> {
-        let is_small = total.saturating_add(bytes) <= SMALL_BYTES_MAX;
+    fn admit(&self, bytes: u64, total: u64, is_eviction: bool) -> io::Result<u64> {
+        let next = total.saturating_add(bytes);
         match bytes {
             0 => Ok(0),
-            _ if bytes > limit => Err(io::Error::other(format!("it is larger than {}", format_size(limit)))),
-            // The eviction frees far more than this takes.
-            _ if is_small && is_eviction => private_dir(&self.folder).map(|()| bytes),
-            _ if is_small => self.check_room_in(total + bytes, 8).map(|()| bytes),
-            _ => self.check_room(total.saturating_add(bytes)).map(|()| bytes),
+            _ if next > SMALL_BYTES_MAX => self.check_room(next).map(|()| bytes),
+            _ => match self.check_room_in(next, 8) {
+                // An eviction frees far more than this takes.
+                Err(cause) if !self.release_ballast(bytes) && !is_eviction => Err(cause),
+                _ => Ok(bytes),
+            },
         }
+    }
+
+    /// Allocates the ballast, unless the disk is low.
+    pub(crate) fn allocate_ballast(&self) -> io::Result<()> {
+        self.check_room(SMALL_BYTES_MAX)?;
+        let file = File::options().create(true).append(true).open(self.folder.join(BALLAST_FILE))?;
+        // Descriptions and the ends of archives need room too.
+        fallocate(&file, FallocateFlags::empty(), 0, SMALL_BYTES_MAX + (1 << 20))?;
+        self.ballast_bytes.store(SMALL_BYTES_MAX, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Frees the ballast. Returns whether so much of its room was left.
+    fn release_ballast(&self, bytes: u64) -> bool {
+        let _absent = fs::remove_file(self.folder.join(BALLAST_FILE));
+        self.ballast_bytes
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
+            .is_ok()
     }
 
     /// Checks that so much can be written without touching the platform's reserve.
@@ -202,8 +190,8 @@ impl Retention {
         &self,
         id: &ObjectId,
         request: &RetentionRequest,
-        paths: Vec<String>,
-        others: &[&Path],
+        (paths, others): (Vec<String>, &[&Path]),
+        losses: &[String],
     ) -> io::Result<()> {
         let file = File::create(self.file(id, "tar"))?;
         archive::pack(
@@ -220,6 +208,7 @@ impl Retention {
             bytes: file.metadata()?.len(),
             paths,
             adopted_paths: Vec::new(),
+            losses: losses.to_vec(),
         })?;
         self.sweep();
         Ok(())
@@ -287,25 +276,6 @@ impl Retention {
     }
 }
 
-/// The other files that fit into their budget, with their sizes.
-fn small_files(request: &RetentionRequest) -> BTreeMap<&Path, u64> {
-    let mut budget = OTHER_BYTES_MAX;
-    let fitting = request.other_files.iter().map(Path::new).filter_map(|file| {
-        let bytes = measure(&request.folders, file).ok()?.bytes;
-        budget = budget.checked_sub(bytes)?;
-        Some((file, bytes))
-    });
-    fitting.collect()
-}
-
-/// Removes all that will not be retained. It goes at the next start anyway, and may be what has filled the disk.
-fn remove_rest(request: &RetentionRequest, others: &BTreeMap<&Path, u64>) {
-    let data = request.claimed_paths.iter().chain(&request.data_paths).map(Path::new);
-    remove_files(&request.folders, "".as_ref(), 0, &data.chain(others.keys().copied()).collect());
-    let temporary = WritableFolder { source: request.temporary.clone(), target: PathBuf::new() };
-    remove_files(&[temporary], "".as_ref(), 0, &BTreeSet::new());
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -336,17 +306,15 @@ mod tests {
             folders: vec![WritableFolder { source: root.path().join("files"), target: PathBuf::new() }],
             temporary: root.path().join("tmp"),
             claimed_paths: Vec::new(),
-            data_paths: ["a.db", "large.db", "uploads/"].map(str::to_owned).into(),
+            data_paths: ["a.db", "uploads/", "large.db"].map(str::to_owned).into(),
             other_files: vec!["notes.txt".to_owned()],
             is_eviction: true,
         });
         let exists = files.map(|(name, _)| root.path().join(name).exists());
         assert_eq!(exists, [true, true, true, false, false, false, false]);
-        let starts = [
-            "`uploads/` could not be retained whole",
-            "`large.db` is lost",
-            "`a.db`, `uploads/` is retained",
-        ];
+        assert_eq!(retention.list()[0].losses, notes[..2]);
+        let starts =
+            ["`uploads/` has lost 1 of its 2 files", "`large.db` is lost", "`a.db`, `uploads/` is retained"];
         assert!(
             notes.len() == 3 && notes.iter().zip(starts).all(|(note, start)| note.starts_with(start)),
             "{notes:?}"

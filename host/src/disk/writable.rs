@@ -7,7 +7,6 @@ use rustix::fs::{
     statx, unlinkat,
 };
 use rustix::io::Errno;
-use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
@@ -19,7 +18,7 @@ const DEPTH_MAX: usize = 64;
 const ENTRIES_MAX: usize = 1_000_000;
 const OPEN: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 /// The room that an entry takes in an archive or on a disk, besides its content.
-const ENTRY_BYTES: u64 = 4 << 10;
+pub(crate) const ENTRY_BYTES: u64 = 4 << 10;
 
 /// A folder of the host to which a program writes.
 #[derive(Debug, Clone)]
@@ -41,6 +40,10 @@ pub(crate) struct Entry<'a> {
 impl Entry<'_> {
     pub(crate) const fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.stat.st_mode)
+    }
+
+    pub(crate) const fn allocated_bytes(&self) -> u64 {
+        self.stat.st_blocks.unsigned_abs().saturating_mul(512)
     }
 
     pub(crate) fn open(&self) -> io::Result<File> {
@@ -78,27 +81,20 @@ pub(crate) fn measure(folders: &[WritableFolder], path: &Path) -> io::Result<Usa
     Ok(usage)
 }
 
-/// Removes the files above a size at or below a path, unless they are kept. Returns their number. What it can't reach
-/// stays.
-pub(crate) fn remove_files(
-    folders: &[WritableFolder],
-    path: &Path,
-    bytes_min: u64,
-    kept: &BTreeSet<&Path>,
-) -> usize {
-    let mut count = 0;
+/// Removes the regular files that are chosen, and returns the space that they had. What it can't reach stays.
+pub(crate) fn remove_files(folders: &[WritableFolder], is_chosen: impl Fn(&Path) -> bool) -> u64 {
+    let mut bytes = 0;
     let mut remove = |entry: &Entry<'_>| {
         let is_removed = entry.file_type() == FileType::RegularFile
-            && entry.stat.st_size.unsigned_abs() > bytes_min
-            && !entry.path.ancestors().any(|path| kept.contains(path))
+            && is_chosen(entry.path)
             && unlinkat(entry.parent, entry.name, AtFlags::empty()).is_ok();
-        count += usize::from(is_removed);
+        bytes += if is_removed { entry.allocated_bytes() } else { 0 };
         Ok(())
     };
     for folder in folders.chunks(1) {
-        let _is_partial = walk(folder, path, &mut remove).is_err();
+        let _is_partial = walk(folder, &folder[0].target, &mut remove).is_err();
     }
-    count
+    bytes
 }
 
 fn unix_ms(time: StatxTimestamp) -> u64 {
@@ -182,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_large_files_outside_the_kept_paths_are_removed() {
+    fn only_the_chosen_files_are_removed_and_no_link_is_followed() {
         for target in ["", "/"] {
             let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             std::fs::create_dir(root.path().join("data")).unwrap();
@@ -191,8 +187,9 @@ mod tests {
                 [("debug.log", "large"), ("small", ""), ("data/a.db", "large"), ("link/other", "large")];
             files.iter().for_each(|(name, text)| std::fs::write(root.path().join(name), text).unwrap());
             let folders = [WritableFolder { source: root.path().to_owned(), target: target.into() }];
-            let kept = PathBuf::from(format!("{target}data"));
-            assert_eq!(remove_files(&folders, "".as_ref(), 1, &BTreeSet::from([kept.as_path()])), 1);
+            remove_files(&folders, |path| {
+                !path.starts_with(format!("{target}data")) && !path.ends_with("small")
+            });
             assert_eq!(files.map(|(name, _)| root.path().join(name).exists()), [false, true, true, true]);
         }
     }

@@ -16,14 +16,17 @@ impl HostView {
         let all = spawn_blocking(move || retention.list()).await.unwrap_or_default();
         let chosen = all.into_iter().filter(|archive| archive.cluster.to_string().starts_with(prefix));
         let message =
-            |RetainedArchive { id, instance, ended_ms, bytes, paths, adopted_paths, .. }| RetainedData {
-                id: id.to_string(),
-                instance: instance.to_string(),
-                ended_ms,
-                expires_ms: ended_ms.saturating_add(RETENTION_MS),
-                bytes,
-                paths,
-                adopted_paths,
+            |RetainedArchive { id, instance, ended_ms, bytes, paths, adopted_paths, losses, .. }| {
+                RetainedData {
+                    id: id.to_string(),
+                    instance: instance.to_string(),
+                    ended_ms,
+                    expires_ms: ended_ms.saturating_add(RETENTION_MS),
+                    bytes,
+                    paths,
+                    adopted_paths,
+                    losses,
+                }
             };
         chosen.map(message).collect()
     }

@@ -21,6 +21,7 @@ pub(super) async fn run(context: Arc<HostContext>) {
     let unused_kept = Duration::from_millis(context.config.bundles_unused_kept_ms);
     let period = (unused_kept / 4).clamp(SWEEP_LEAST, SWEEP_MOST);
     let orphans_gone = Duration::from_millis(context.config.orphan_grace_ms);
+    allocate_ballast(&context).await;
     sleep(orphans_gone).await;
     loop {
         let is_tight = timeout(period, context.storage.disk.pressure.notified()).await.is_ok();
@@ -47,6 +48,7 @@ pub(super) async fn run(context: Arc<HostContext>) {
         }
         let retention = context.storage.retention.clone();
         let _swept = tokio::task::spawn_blocking(move || retention.sweep()).await;
+        allocate_ballast(&context).await;
         let context = Arc::clone(&context);
         if let Ok(Err(cause)) =
             tokio::task::spawn_blocking(move || sweep_build_caches(&context, is_tight)).await
@@ -56,6 +58,13 @@ pub(super) async fn run(context: Arc<HostContext>) {
         if is_tight {
             sleep(period.min(PRESSURE_INTERVAL)).await;
         }
+    }
+}
+
+async fn allocate_ballast(context: &HostContext) {
+    if context.config.hard_disk_limits {
+        let retention = context.storage.retention.clone();
+        let _is_tried_again = tokio::task::spawn_blocking(move || retention.allocate_ballast()).await;
     }
 }
 

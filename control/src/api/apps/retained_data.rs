@@ -60,6 +60,7 @@ async fn collect(api: &Api, caller: &Caller, app: &str) -> Result<RetainedDataLi
                 bytes: archive.bytes,
                 paths: archive.paths,
                 adopted_paths: archive.adopted_paths,
+                losses: archive.losses,
             })
         }));
     }

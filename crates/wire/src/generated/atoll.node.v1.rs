@@ -911,6 +911,9 @@ pub struct RetainedData {
     /// The paths that a volume has got.
     #[prost(string, repeated, tag = "7")]
     pub adopted_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A sentence for each part of the data that the archive lacks.
+    #[prost(string, repeated, tag = "8")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Tells the host to back up an instance's volumes. The answer is a BackupAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -59,6 +59,7 @@ mod tests {
             bytes: mebibytes << 20,
             paths: Vec::new(),
             adopted_paths: Vec::new(),
+            losses: Vec::new(),
         }));
         let ids = select(archives.clone(), mebibytes_max << 20, now_ms);
         archives.iter().filter(|archive| ids.contains(&archive.id)).map(|archive| archive.ended_ms).collect()

@@ -1,0 +1,93 @@
+//! Chooses the files to retain where there is no room for all. It does no I/O.
+
+use atoll_bundle::is_database_file;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Maximum size of a file or folder that no volume waits for: the next start waits for its copy.
+pub(super) const UNCLAIMED_BYTES_MAX: u64 = 1 << 30;
+/// So much of a run's data may go into the platform's reserve: an eviction always finds the disk that low.
+pub(super) const SMALL_BYTES_MAX: u64 = 32 << 20;
+/// Maximum size of a run's other files together.
+const OTHER_BYTES_MAX: u64 = 64 << 20;
+
+/// A file that a program has written.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub path: PathBuf,
+    /// The index of the database or folder of uploads to which it belongs; `None` for any other file.
+    pub group: Option<usize>,
+    /// Its size in an archive.
+    pub bytes: u64,
+    /// The space that its removal frees.
+    pub allocated_bytes: u64,
+}
+
+/// The space for an archive.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    /// The free space beyond the platform's reserve. It is negative within that.
+    pub free_bytes: i128,
+    /// The size of the data that new volumes wait for.
+    pub claimed_bytes: u64,
+    /// The size of the folders and links among the other data.
+    pub folder_bytes: u64,
+}
+
+impl Candidate {
+    fn is_database(&self) -> bool {
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy();
+        is_database_file(name.trim_end_matches("-wal").trim_end_matches("-journal"))
+    }
+}
+
+/// Returns the files that fit, and the others. Those are removed first, so their space counts as free. Databases go first,
+/// and of each kind the small files.
+pub(super) fn select(mut files: Vec<Candidate>, room: Room) -> (Vec<Candidate>, Vec<Candidate>) {
+    files.sort_by_cached_key(|file| (!file.is_database(), file.group.is_none(), file.bytes));
+    let mut free_bytes =
+        room.free_bytes + files.iter().map(|file| i128::from(file.allocated_bytes)).sum::<i128>();
+    let (mut total, mut groups) = (room.claimed_bytes, BTreeMap::new());
+    files.into_iter().partition(|file| {
+        let group: &mut u64 = groups.entry(file.group).or_default();
+        let limit = if file.group.is_some() { UNCLAIMED_BYTES_MAX } else { OTHER_BYTES_MAX };
+        let (next, rest) = (total.saturating_add(file.bytes), free_bytes - i128::from(file.allocated_bytes));
+        let needed = next.saturating_add(if file.is_database() { 0 } else { room.folder_bytes });
+        let fits = group.saturating_add(file.bytes) <= limit
+            && (needed <= SMALL_BYTES_MAX || i128::from(needed) <= rest);
+        if fits {
+            (*group, total, free_bytes) = (*group + file.bytes, next, rest);
+        }
+        fits
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sizes are in MiB, and names with a dot are data.
+    fn kept(files: &[(&str, u64)], free: i128) -> String {
+        let files = files.iter().map(|&(name, size)| Candidate {
+            path: name.into(),
+            group: name.contains('.').then_some(0),
+            bytes: size << 20,
+            allocated_bytes: size << 20,
+        });
+        let (kept, _) =
+            select(files.collect(), Room { free_bytes: free << 20, claimed_bytes: 0, folder_bytes: 0 });
+        Vec::from_iter(kept.iter().map(|file| file.path.display().to_string())).join(" ")
+    }
+
+    #[test]
+    fn a_full_disk_takes_databases_and_then_small_files() {
+        let files = [("a.png", 20), ("other", 1), ("b.png", 5), ("a.db", 15), ("a.db-wal", 10)];
+        assert_eq!(kept(&files, -2_000), "a.db-wal a.db b.png other");
+        assert_eq!(kept(&files, 51), "a.db-wal a.db b.png a.png other");
+    }
+
+    #[test]
+    fn a_file_that_has_filled_the_disk_makes_room_for_the_rest() {
+        assert_eq!(kept(&[("a.db", 500), ("huge.mp4", 9_000), ("other", 65)], -2_000), "a.db");
+    }
+}

@@ -1,0 +1,92 @@
+//! Removes the files of a run that will not be retained. They go at the next start anyway, and may be what has filled the
+//! disk. All functions block.
+
+use super::RetentionRequest;
+use super::selection::{Candidate, Room, UNCLAIMED_BYTES_MAX, select};
+use crate::disk::DiskSpace;
+use crate::disk::ephemeral_data::with_journals;
+use crate::disk::writable::{ENTRY_BYTES, Entry, WritableFolder, measure, remove_files, walk};
+use atoll_model::size::format_size;
+use rustix::fs::FileType;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+/// Leaves as much of the data as there is room for. Returns the other files that fit, and a line for each loss.
+pub(super) fn trim(request: &RetentionRequest, space: Option<DiskSpace>) -> (Vec<Candidate>, Vec<String>) {
+    let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
+    let (files, folder_bytes) = candidates(request, &claimed);
+    let free_bytes = |space: DiskSpace| i128::from(space.free_bytes) - i128::from(space.reserve_bytes());
+    let sizes = claimed.iter().filter_map(|path| measure(&request.folders, path).ok());
+    let claimed_bytes = sizes.fold(0, |sum: u64, usage| sum.saturating_add(usage.bytes));
+    let mut room = Room { free_bytes: space.map_or(0, free_bytes), claimed_bytes, folder_bytes };
+    if request.is_eviction || room.free_bytes < UNCLAIMED_BYTES_MAX.into() {
+        let data = request.data_paths.iter().chain(&request.other_files).map(Path::new);
+        let kept = BTreeSet::from_iter(data.chain(claimed.iter().copied()));
+        let temporary = [WritableFolder { source: request.temporary.clone(), target: PathBuf::new() }];
+        room.free_bytes += i128::from(remove_files(&request.folders, |path| !is_below(path, &kept)));
+        room.free_bytes += i128::from(remove_files(&temporary, |_| true));
+    }
+    let (mut kept, lost) = select(files, room);
+    let removed = BTreeSet::from_iter(lost.iter().map(|file| file.path.as_path()));
+    if !removed.is_empty() {
+        remove_files(&request.folders, |path| removed.contains(path));
+    }
+    let losses = describe_losses(&request.data_paths, &kept, &lost);
+    kept.retain(|file| file.group.is_none());
+    (kept, losses)
+}
+
+fn is_below(path: &Path, paths: &BTreeSet<&Path>) -> bool {
+    path.ancestors().any(|above| paths.contains(above))
+}
+
+/// The files that no volume waits for, and the size of their folders and links in an archive.
+fn candidates(request: &RetentionRequest, claimed: &BTreeSet<&Path>) -> (Vec<Candidate>, u64) {
+    let data = request.data_paths.iter().enumerate().map(|(group, path)| (path, Some(group)));
+    let (mut files, mut folder_bytes, mut seen) = (Vec::new(), 0, claimed.clone());
+    for (path, group) in data.chain(request.other_files.iter().map(|path| (path, None))) {
+        let mut add = |entry: &Entry<'_>| {
+            match entry.file_type() {
+                _ if is_below(entry.path, &seen) => {}
+                FileType::RegularFile => files.push(Candidate {
+                    path: entry.path.to_owned(),
+                    group,
+                    bytes: entry.stat.st_size.unsigned_abs().saturating_add(ENTRY_BYTES),
+                    allocated_bytes: entry.allocated_bytes(),
+                }),
+                _ => folder_bytes += ENTRY_BYTES,
+            }
+            Ok(())
+        };
+        let _fails_again_when_packed = walk(&request.folders, path.as_ref(), &mut add).is_err();
+        seen.insert(path.as_ref());
+    }
+    (files, folder_bytes)
+}
+
+fn describe_losses(paths: &[String], kept: &[Candidate], lost: &[Candidate]) -> Vec<String> {
+    let count = |files: &[Candidate], group| files.iter().filter(|file| file.group == group).count();
+    let retained = paths.iter().enumerate().filter(|(group, _)| count(kept, Some(*group)) > 0);
+    let retained = Vec::from_iter(retained.map(|(_, path)| path.clone()));
+    let cause =
+        format!("the host keeps at most {}, and less on a low disk", format_size(UNCLAIMED_BYTES_MAX));
+    let of_path = |(group, path): (usize, &String)| match (count(kept, Some(group)), count(lost, Some(group)))
+    {
+        (_, 0) => None,
+        (0, _) => Some(loss(path, &retained, &cause)),
+        (kept, lost) => Some(format!("`{path}` has lost {lost} of its {} files: {cause}", kept + lost)),
+    };
+    // A program without known data often leaves large files of no value.
+    let others = Some(count(lost, None)).filter(|count| *count > 0 && !retained.is_empty());
+    let of_others = others.map(|count| format!("{count} of its other new files could not be retained"));
+    paths.iter().enumerate().filter_map(of_path).chain(of_others).collect()
+}
+
+/// The line for a path of which nothing is retained.
+pub(super) fn loss(path: &str, retained: &[String], cause: impl Display) -> String {
+    // Without its log, a SQLite database is outdated, or has no tables at all.
+    let database = retained.iter().find(|kept| with_journals(kept, true).iter().any(|own| own == path));
+    let effect = database.map(|database| format!(". The retained `{database}` is incomplete without it"));
+    format!("`{path}` is lost, and could not be retained: {cause}{}", effect.unwrap_or_default())
+}
