@@ -9,7 +9,7 @@ mod revocation;
 mod scale_to_zero;
 mod utilization;
 
-use self::access::{DenyCause, PayloadKind, Source};
+use self::access::{AuthorizedCall, DenyCause, PayloadKind, Source};
 use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
 use self::backends::{Backends, PUBLIC_LOOPBACK, source_address};
@@ -296,7 +296,7 @@ impl Inbound {
     async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
-        let (source, carried, mut port) =
+        let AuthorizedCall { source, payload: carried, mut port, other_number: number } =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
         let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
         match carried {
@@ -306,8 +306,14 @@ impl Inbound {
             }
             PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
         }
-        if carried != PayloadKind::Http {
-            port = boxed(|| self.listening_port(&head.headers, &source, (from, port), carried)).await;
+        if let Some(number) = number {
+            // The program may listen there although its revision does not declare that. Otherwise the port with the same
+            // role serves.
+            let called = InboundPort::Undeclared { number, is_http: carried == PayloadKind::Http };
+            if boxed(|| self.listens_at(from, called, carried == PayloadKind::Datagrams)).await {
+                access::authorize_undeclared(&source, &self.serving.borrow())?;
+                port = called;
+            }
         }
         let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
         let is_connection = carried != PayloadKind::Http || upgrade.is_some();
@@ -424,26 +430,6 @@ impl Inbound {
         match tokio::time::timeout(timeout, connect(network.as_ref(), address)).await {
             Ok(Ok(_connection)) => Ok(Response::new(Body::empty())),
             _ => Err(unsent(Reason::InstanceUnreachable)),
-        }
-    }
-
-    /// A program may listen at the called number although its revision does not declare that. Otherwise the port with the
-    /// same role serves, until its instance is replaced.
-    async fn listening_port(
-        &self,
-        fields: &HeaderMap,
-        source: &Source,
-        (from, port): (Ipv4Addr, InboundPort),
-        payload: PayloadKind,
-    ) -> InboundPort {
-        let number = {
-            let serving = self.serving.borrow();
-            access::called_number(fields, source, &serving)
-                .filter(|number| serving.number_of(port) != Some(*number))
-        };
-        match number.map(|number| InboundPort::Undeclared { number, is_http: false }) {
-            Some(called) if self.listens_at(from, called, payload == PayloadKind::Datagrams).await => called,
-            _ => port,
         }
     }
 

@@ -19,6 +19,15 @@ pub(super) enum Source {
     Service(ClusterName),
 }
 
+impl Source {
+    const fn caller(&self) -> Caller<'_> {
+        match self {
+            Self::Public => Caller::Public,
+            Self::Service(cluster) => Caller::Service(cluster),
+        }
+    }
+}
+
 /// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DenyCause {
@@ -58,6 +67,15 @@ impl fmt::Display for DenyCause {
     }
 }
 
+/// A request that may pass.
+pub(super) struct AuthorizedCall {
+    pub(super) source: Source,
+    pub(super) payload: PayloadKind,
+    pub(super) port: InboundPort,
+    /// The number that was called, if that is not the port's.
+    pub(super) other_number: Option<u16>,
+}
+
 /// Checks a request. When the decision depended on the path, the original path is kept only if its normalized form has
 /// the same segments.
 pub(super) fn authorize_request(
@@ -65,7 +83,7 @@ pub(super) fn authorize_request(
     peer: Option<&PeerIdentity>,
     own_id: &SpiffeId,
     serving: &InboundConfig,
-) -> Result<(Source, PayloadKind, InboundPort), DenyCause> {
+) -> Result<AuthorizedCall, DenyCause> {
     let source = source(&head.headers, peer.ok_or(DenyCause::Peer)?, own_id, serving)?;
     let ClusterName { org, app, service } = &serving.cluster;
     let own = [org.as_str(), app.as_str(), service.as_str()];
@@ -73,12 +91,11 @@ pub(super) fn authorize_request(
         return Err(DenyCause::Cluster);
     }
     let carried = PayloadKind::of(&head.method, &head.headers);
-    let port = select_port(&head.headers, carried, &source, serving)?;
+    let number = called_number(&head.headers, &source, serving);
+    let port = select_port(&head.headers, (carried, number), &source, serving)?;
+    let other_number = number.filter(|number| serving.number_of(port) != Some(*number));
+    let call = |source| AuthorizedCall { source, payload: carried, port, other_number };
     let policy = serving.policy.as_ref();
-    let caller = match &source {
-        Source::Public => Caller::Public,
-        Source::Service(cluster) => Caller::Service(cluster),
-    };
     let normal = match &source {
         Source::Service(_) if policy.is_some_and(|policy| policy.looks_at_paths()) => {
             normalize(head.uri.path()).ok()
@@ -93,14 +110,19 @@ pub(super) fn authorize_request(
         // It tells no more than a gateway's lookup, which the whole organization may use.
         PayloadKind::Probe | PayloadKind::PortQuery { .. } => {
             let is_of_org = matches!(&source, Source::Service(caller) if caller.org == *org);
-            return if is_of_org { Ok((source, carried, port)) } else { Err(DenyCause::Protocol) };
+            return if is_of_org { Ok(call(source)) } else { Err(DenyCause::Protocol) };
         }
     };
-    authorize(policy, caller, asked).map_err(DenyCause::Policy)?;
+    authorize(policy, source.caller(), asked).map_err(DenyCause::Policy)?;
     if let Some(path) = normal.filter(|path| !path.has_same_segments()) {
         head.uri = with_path(&head.uri, path.as_str()).ok_or(DenyCause::Policy(DenyReason::AmbiguousPath))?;
     }
-    Ok((source, carried, port))
+    Ok(call(source))
+}
+
+/// Checks that a caller may use the ports that the manifest does not declare.
+pub(super) fn authorize_undeclared(source: &Source, serving: &InboundConfig) -> Result<(), DenyCause> {
+    authorize(serving.policy.as_ref(), source.caller(), Operation::Bytes).map(drop).map_err(DenyCause::Policy)
 }
 
 /// Whether rules that list requests apply. They are about the ports that are declared for HTTP.
@@ -111,7 +133,7 @@ pub(super) fn is_request(payload: PayloadKind, port: InboundPort) -> bool {
 /// Finds the port for a call. Callers go by the ports of the service, which during a deploy are not those of each instance.
 fn select_port(
     fields: &HeaderMap,
-    payload: PayloadKind,
+    (payload, number): (PayloadKind, Option<u16>),
     source: &Source,
     serving: &InboundConfig,
 ) -> Result<InboundPort, DenyCause> {
@@ -124,11 +146,10 @@ fn select_port(
             None => name.parse().ok().filter(|_| reaches_all).map(undeclared),
         },
     };
-    let by_number = called_number(fields, source, serving)
-        .filter(|number| by_name.and_then(|port| serving.number_of(port)) != Some(*number))
-        .and_then(|number| {
-            serving.declared_at(number).or_else(|| by_name.is_none().then(|| undeclared(number)))
-        });
+    let by_number =
+        number.filter(|number| by_name.and_then(|port| serving.number_of(port)) != Some(*number)).and_then(
+            |number| serving.declared_at(number).or_else(|| by_name.is_none().then(|| undeclared(number))),
+        );
     let Some(port) = by_number.or(by_name) else {
         let is_query = matches!(payload, PayloadKind::PortQuery { .. });
         return is_query.then_some(InboundPort::Main).ok_or(DenyCause::Port);
@@ -149,7 +170,7 @@ fn reaches_all_ports(source: &Source, serving: &InboundConfig) -> bool {
 }
 
 /// The number at which a service of the app has called a declared port.
-pub(super) fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
+fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
     let value = fields.get(headers::PORT_NUMBER).filter(|_| reaches_all_ports(source, serving))?;
     value.to_str().ok()?.parse().ok()
 }

@@ -250,6 +250,7 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         ("db", "::1:7001 :7002", "port = 7001\nprotocol = 'tcp'\nports = { admin = 7002 }"),
         ("api", "127.0.0.1:8001", "port = 8001\nprotocol = 'http'"),
         ("raw", "127.0.0.1:8002", "port = 8002\nprotocol = 'tcp'"),
+        ("pages", "::1:6001 :6002", "port = 6001"),
     ];
     deploy(&platform, "shop", &services, "");
     let file = platform.scratch("shop").join("atoll.toml");
@@ -258,6 +259,8 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         ("::1:7001", ":1"),
         ("\":7002", "\":2"),
         ("127.0.0.1:800", ":900"),
+        ("\":6002", "\":3"),
+        ("port = 6001", "port = 6002"),
         ("port = 7001", "port = 7002"),
         ("admin = 7002", "admin = 7001"),
         ("8001\nprotocol = 'http'", "8001\nprotocol = 'tcp'"),
@@ -272,7 +275,7 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
     assert!(begun.stderr.contains("`api` changes its protocol, so calls of other apps"), "{begun:?}");
     let call = |call| evaluate(&platform, "shop/caller", call);
     wait_until("callers know the new protocols", SOON, || {
-        call("tcp('api', 80) == 'refused' != tcp('raw', 80)") == "True"
+        call("tcp('api', 80) == tcp('pages', 6001) == 'refused' != tcp('raw', 80)") == "True"
     });
     for (expression, start) in [
         ("tcp('db', 7001)", "64:"),
@@ -280,6 +283,7 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         ("tcp('db', 7002)", "24"),
         ("tcp('api', 8001)", "24"),
         ("tcp('raw', 8002)", "24"),
+        ("tcp('pages', 6002)", "24"),
     ] {
         let response = call(expression);
         assert!(response.starts_with(start), "{expression}: {response}");
