@@ -296,7 +296,7 @@ impl Inbound {
     async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
-        let AuthorizedCall { source, payload: carried, mut port, other_number: number } =
+        let AuthorizedCall { source, payload: carried, mut port, other_number } =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
         let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
         match carried {
@@ -306,24 +306,20 @@ impl Inbound {
             }
             PayloadKind::Http | PayloadKind::Bytes | PayloadKind::Datagrams => {}
         }
-        if let Some(number) = number {
-            // The program may listen there although its revision does not declare that. Otherwise the port with the same
-            // role serves.
-            let called = InboundPort::Undeclared { number, is_http: carried == PayloadKind::Http };
-            if boxed(|| self.listens_at(from, called, carried == PayloadKind::Datagrams)).await {
-                access::authorize_undeclared(&source, &self.serving.borrow())?;
-                port = called;
-            }
-        }
         let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
         let is_connection = carried != PayloadKind::Http || upgrade.is_some();
-        let grant = if is_connection { self.grant(&source, (carried, port), &head) } else { None };
+        let mut grant = if is_connection { self.grant(&source, (carried, port), &head) } else { None };
         let present = self.presence.enter();
-        let peer = self.peer_in_handover(&source, port);
-        if let Some(caller) = peer {
+        let was_held = other_number.is_some() && self.rest.holds();
+        let member = self.peer_in_handover(&source, port);
+        if let Some(caller) = member {
             boxed(|| self.until_port_opens((caller, from), port, carried)).await.map_err(unsent)?;
         }
-        let in_flight = (self.admit(&head.headers, peer.is_some()).await?, present);
+        let in_flight = (self.admit(&head.headers, member.is_some()).await?, present);
+        if other_number.is_some() {
+            port = boxed(|| self.called_port(&mut head, peer, from, was_held)).await?;
+            grant = grant.and_then(|_| self.grant(&source, (carried, port), &head));
+        }
         let adaptive = self.adaptive.borrow().clone().filter(|_| port == InboundPort::Main);
         let slot = match &adaptive {
             Some(limit) => {
@@ -431,6 +427,24 @@ impl Inbound {
             Ok(Ok(_connection)) => Ok(Response::new(Body::empty())),
             _ => Err(unsent(Reason::InstanceUnreachable)),
         }
+    }
+
+    /// Chooses the port again for a call to a number that is not that of its port, now that the program runs. The port with
+    /// the same role serves only if nothing listens at the number, which a program that has just started may do any moment.
+    async fn called_port(
+        &self,
+        head: &mut Parts,
+        peer: Option<&PeerIdentity>,
+        from: Ipv4Addr,
+        has_just_started: bool,
+    ) -> Result<InboundPort, DenyCause> {
+        let call = access::authorize_request(head, peer, &self.own_id, &self.serving.borrow())?;
+        let Some(number) = call.other_number else { return Ok(call.port) };
+        let called = InboundPort::Undeclared { number, is_http: call.payload == PayloadKind::Http };
+        if !has_just_started && !self.listens_at(from, called, call.payload == PayloadKind::Datagrams).await {
+            return Ok(call.port);
+        }
+        access::authorize_undeclared(&call.source, &self.serving.borrow()).map(|()| called)
     }
 
     async fn listens_at(&self, from: Ipv4Addr, port: InboundPort, is_udp: bool) -> bool {

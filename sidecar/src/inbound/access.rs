@@ -72,7 +72,7 @@ pub(super) struct AuthorizedCall {
     pub(super) source: Source,
     pub(super) payload: PayloadKind,
     pub(super) port: InboundPort,
-    /// The number that was called, if that is not the port's.
+    /// The number that was called, if that is not the port's, or if no program runs whose ports would tell.
     pub(super) other_number: Option<u16>,
 }
 
@@ -93,7 +93,8 @@ pub(super) fn authorize_request(
     let carried = PayloadKind::of(&head.method, &head.headers);
     let number = called_number(&head.headers, &source, serving);
     let port = select_port(&head.headers, (carried, number), &source, serving)?;
-    let other_number = number.filter(|number| serving.number_of(port) != Some(*number));
+    let other_number =
+        number.filter(|number| serving.address.is_none() || serving.number_of(port) != Some(*number));
     let call = |source| AuthorizedCall { source, payload: carried, port, other_number };
     let policy = serving.policy.as_ref();
     let normal = match &source {
@@ -158,7 +159,7 @@ fn select_port(
         return Ok(port);
     }
     // The app's own services may use any port as they like.
-    let number = serving.number_of(port).filter(|_| reaches_all && !payload.is_query());
+    let number = serving.number_of(port).or(number).filter(|_| reaches_all && !payload.is_query());
     let number = number.ok_or(DenyCause::Protocol)?;
     Ok(InboundPort::OtherProtocol { number, is_http: payload == PayloadKind::Http })
 }

@@ -130,7 +130,7 @@ impl ScaleToZero {
         }
     }
 
-    fn holds(&self) -> bool {
+    pub(crate) fn holds(&self) -> bool {
         let config = self.config.get();
         config.takes_over
             || self.sleeps.get() > config.woken

@@ -291,6 +291,35 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
 }
 
 #[test]
+fn a_connection_keeps_its_number_through_a_handover_to_another_main_port() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    // A server on `::1` shows itself by the form of its callers' addresses.
+    let db = |keys| [("caller", ":7000", "port = false"), ("db", ":7001 ::1:7002", keys)];
+    deploy(&platform, "shop", &db("port = 7001\nvolume = [{ name = 'data' }]"), "");
+    let script = "import http.client as h, os, time
+client, callers = h.HTTPConnection('db', 7001, timeout=60), set()
+for _ in range(2400):
+    is_last = os.path.exists('deployed')
+    client.request('GET', '/')
+    response = client.getresponse()
+    text = response.read().decode()
+    if response.status == 200: callers.add(text[:2])
+    open('begun', 'w').close()
+    if is_last: break
+    time.sleep(0.05)
+print(*callers)";
+    let run = |words: &[&str]| platform.atoll().run(&[&["exec", "shop/caller", "--"], words].concat());
+    std::thread::scope(|scope| {
+        let calls = scope.spawn(|| run(&["python3", "-c", script]).expect_code(0).stdout);
+        wait_until("the calls have begun", SOON, || run(&["ls"]).stdout.contains("begun"));
+        deploy(&platform, "shop", &db("port = 7002\nvolume = [{ name = 'data' }]"), "");
+        let _marked = run(&["touch", "deployed"]).expect_code(0);
+        assert_eq!(calls.join().unwrap().trim(), "24");
+    });
+}
+
+#[test]
 fn an_instance_reaches_its_public_url_on_the_developer_s_machine() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
