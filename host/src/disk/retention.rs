@@ -10,7 +10,7 @@ mod trimming;
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure};
+use super::writable::{WritableFolder, measure, remove_files};
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -26,7 +26,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -78,15 +77,13 @@ pub(crate) struct Retention {
     bytes: Gauge,
     /// Guards the descriptions.
     changing: Arc<Mutex<()>>,
-    /// The part of the ballast's room that no archive has taken yet.
-    ballast_bytes: Arc<AtomicU64>,
 }
 
 impl Retention {
     pub(crate) fn new(data_dir: &Path, metrics: &Metrics) -> Self {
         let help = "Archives of the data that programs have left outside their volumes";
         let bytes = metrics.gauge("atoll_host_retained_data_bytes", help);
-        Self { folder: data_dir.join(FOLDER), bytes, changing: Arc::default(), ballast_bytes: Arc::default() }
+        Self { folder: data_dir.join(FOLDER), bytes, changing: Arc::default() }
     }
 
     /// Archives the paths for which there is room. Returns the lines for the program's output.
@@ -103,9 +100,7 @@ impl Retention {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
                 continue;
             }
-            match measure(&request.folders, path.as_ref())
-                .and_then(|usage| self.admit(usage.bytes, total, request.is_eviction))
-            {
+            match measure(&request.folders, path.as_ref()).and_then(|usage| self.admit(usage.bytes, total)) {
                 Ok(0) => {}
                 Ok(bytes) => {
                     total += bytes;
@@ -114,8 +109,7 @@ impl Retention {
                 Err(cause) => losses.push(trimming::loss(path, &paths, cause)),
             }
         }
-        let others = match self.admit(others.iter().map(|file| file.bytes).sum(), total, request.is_eviction)
-        {
+        let mut others = match self.admit(others.iter().map(|file| file.bytes).sum(), total) {
             Ok(_) => Vec::from_iter(others.iter().map(|file| file.path.as_path())),
             Err(cause) => {
                 losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
@@ -125,50 +119,46 @@ impl Retention {
         if paths.is_empty() && others.is_empty() && losses.is_empty() {
             return Vec::new();
         }
-        let (is_silent, names) = (paths.is_empty(), paths.join("`, `"));
-        let note = match self.write(&id, request, (paths, &others), &losses) {
-            Ok(()) => format!("`{names}` is retained for three days: `atoll volumes download {id}`"),
-            Err(cause) => {
-                let _absent = fs::remove_file(self.file(&id, "tar"));
-                losses.extend((!is_silent).then(|| trimming::loss(&names, &[], cause)));
-                // The description alone may fit, and tells the deploy.
-                let _is_logged = self.write(&id, request, (Vec::new(), &[]), &losses).is_err();
-                return losses;
+        if self.check_room_in(SMALL_BYTES_MAX, 8).is_err() {
+            let _absent = fs::remove_file(self.folder.join(BALLAST_FILE));
+        }
+        // Each failure gives up a part, which makes room: the other files, and then the paths from the last.
+        paths.sort_by_key(|path| (!request.claimed_paths.contains(path), path.ends_with('/')));
+        while let Err(cause) = self.write(&id, request, (paths.clone(), &others), &losses) {
+            let _absent = fs::remove_file(self.file(&id, "tar"));
+            if !others.is_empty() {
+                let files = BTreeSet::from_iter(std::mem::take(&mut others));
+                remove_files(&request.folders, |file| files.contains(file));
+                losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
+            } else if let Some(path) = paths.pop() {
+                let is_kept = |file: &Path| paths.iter().any(|kept| file.starts_with(kept));
+                remove_files(&request.folders, |file| file.starts_with(&path) && !is_kept(file));
+                losses.push(trimming::loss(&path, &paths, cause));
+            } else {
+                break;
             }
-        };
-        losses.extend((!is_silent).then_some(note));
+        }
+        let names = Some(paths.join("`, `")).filter(|names| !names.is_empty());
+        losses.extend(
+            names.map(|names| format!("`{names}` is retained for three days: `atoll volumes download {id}`")),
+        );
         losses
     }
 
-    fn admit(&self, bytes: u64, total: u64, is_eviction: bool) -> io::Result<u64> {
-        let next = total.saturating_add(bytes);
-        match bytes {
-            0 => Ok(0),
-            _ if next > SMALL_BYTES_MAX => self.check_room(next).map(|()| bytes),
-            _ => match self.check_room_in(next, 8) {
-                // An eviction frees far more than this takes.
-                Err(cause) if !self.release_ballast(bytes) && !is_eviction => Err(cause),
-                _ => Ok(bytes),
-            },
+    /// Small data is always tried: the removal of its original frees as much.
+    fn admit(&self, bytes: u64, total: u64) -> io::Result<u64> {
+        match total.saturating_add(bytes) {
+            next if bytes > 0 && next > SMALL_BYTES_MAX => self.check_room(next).map(|()| bytes),
+            _ => Ok(bytes),
         }
     }
 
-    /// Allocates the ballast, unless the disk is low.
+    /// Allocates the ballast, unless the disk is all but full.
     pub(crate) fn allocate_ballast(&self) -> io::Result<()> {
-        self.check_room(SMALL_BYTES_MAX)?;
+        self.check_room_in(2 * SMALL_BYTES_MAX, 8)?;
         let file = File::options().create(true).append(true).open(self.folder.join(BALLAST_FILE))?;
         // Descriptions and the ends of archives need room too.
-        fallocate(&file, FallocateFlags::empty(), 0, SMALL_BYTES_MAX + (1 << 20))?;
-        self.ballast_bytes.store(SMALL_BYTES_MAX, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Frees the ballast. Returns whether so much of its room was left.
-    fn release_ballast(&self, bytes: u64) -> bool {
-        let _absent = fs::remove_file(self.folder.join(BALLAST_FILE));
-        self.ballast_bytes
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
-            .is_ok()
+        Ok(fallocate(&file, FallocateFlags::empty(), 0, SMALL_BYTES_MAX + (1 << 20))?)
     }
 
     /// Checks that so much can be written without touching the platform's reserve.
