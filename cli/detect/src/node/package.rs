@@ -93,10 +93,10 @@ impl<'r> Package<'r> {
     /// Adds the installation, the `build` script and the version of Node.
     pub(super) fn built(&self, mut program: Program) -> Program {
         let lock = self.lock_file();
-        let (manager, install) = self.manager(lock);
+        let (manager, install) = self.installation(lock);
         if self.dependencies().next().is_some() || self.is_member() || self.is_workspace_root() {
             let build = program.build_mut();
-            build.install = Some(format!("{manager} {install}"));
+            build.install = Some(install);
             if self.installs_alone() {
                 build.install_files = owned(&["package.json"].into_iter().chain(lock).collect::<Vec<_>>());
             }
@@ -129,12 +129,12 @@ impl<'r> Package<'r> {
     /// Gives the build of a program in another language the version of Node that this package needs. Returns the steps that
     /// run its `build` script.
     pub(super) fn asset_steps(&self, program: &mut Program) -> Vec<String> {
-        let (manager, install) = self.manager(self.lock_file());
+        let (manager, install) = self.installation(self.lock_file());
         if !program.image_setup.contains(&INSTALL_NODE) {
             program.image_setup.push(INSTALL_NODE);
         }
         program.build_mut().runtime.insert("node".to_owned(), self.version().required);
-        vec![format!("{manager} {install}"), format!("{manager} run build")]
+        vec![install, format!("{manager} run build")]
     }
 
     fn lock_file(&self) -> Option<&'static str> {
@@ -184,6 +184,19 @@ impl<'r> Package<'r> {
                 .all(|(_, range)| !["file:", "link:", "."].iter().any(|local| range.starts_with(local)))
     }
 
+    /// The package manager's command, and the line that installs. Its versions disagree on what a lock file must list, so
+    /// one that has all dependencies is not refused. The second command keeps its versions too, where they are allowed.
+    fn installation(&self, lock: Option<&str>) -> (String, String) {
+        let (manager, arguments) = self.manager(lock);
+        let fallback = match lock.filter(|lock| self.mismatch(lock, &manager).is_none()) {
+            Some("pnpm-lock.yaml") => format!(" || {manager} install --no-frozen-lockfile"),
+            Some(_) if arguments != "install --immutable" => format!(" || {manager} install"),
+            _ => String::new(),
+        };
+        let line = format!("{manager} {arguments}{fallback}");
+        (manager, line)
+    }
+
     /// The package manager's command, and its arguments that refuse a lock file that does not match. Hosts have only
     /// npm, which fetches the others.
     fn manager(&self, lock: Option<&str>) -> (String, &'static str) {
@@ -211,8 +224,6 @@ impl<'r> Package<'r> {
             }
             Some("yarn.lock") => (fetched("yarn", "yarn", "1"), "install --frozen-lockfile"),
             Some("bun.lock" | "bun.lockb") => (fetched("bun", "bun", "1"), "install --frozen-lockfile"),
-            // Versions of npm disagree on which optional packages a lock file must list. `install` keeps its versions too.
-            Some(lock) if self.mismatch(lock, "npm").is_none() => ("npm".to_owned(), "ci || npm install"),
             Some(_) => ("npm".to_owned(), "ci"),
             None => ("npm".to_owned(), "install"),
         }
@@ -260,9 +271,12 @@ mod tests {
             (&[app, express, ("yarn.lock", "__metadata:")], &["cli-dist@4 yarn install --immutable"]),
             (
                 &[app, express, ("pnpm-lock.yaml", "lockfileVersion: '6.0'")],
-                &["pnpm@8 pnpm install --frozen-lockfile"],
+                &["pnpm@8 pnpm install --frozen-lockfile\""],
             ),
-            (&[app, express, ("pnpm-lock.yaml", "express:")], &["!.package-manager"]),
+            (
+                &[app, express, ("pnpm-lock.yaml", "express:")],
+                &["!.package-manager", "pnpm install --no-frozen-lockfile"],
+            ),
             (
                 &[("package.json", r#"{"scripts":{"start":"a && pnpm run serve"}}"#), ("pnpm-lock.yaml", "")],
                 &["--prefix .package-manager pnpm@10", "\".package-manager/node_modules/.bin\""],
