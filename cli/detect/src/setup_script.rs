@@ -11,6 +11,8 @@ const NAME_WORDS: &[&str] =
 /// How a script creates tables, in lower case.
 const SIGNS: &[&str] =
     &["create table", "executescript(", "schema.sql", "create_all(", "sequelize.sync(", ".synchronize("];
+/// Words in the settings of hosts that are no databases.
+const OTHER_HOSTS: &[&str] = &["mail", "smtp", "allowed", "trusted"];
 /// How a module exports functions, so that running it may do nothing.
 const EXPORTS: &[&str] = &["module.exports", "\nexport "];
 
@@ -68,7 +70,7 @@ fn names_remote_server(line: &str) -> bool {
         line.contains("://") && ["postgres", "mysql", "mariadb"].iter().any(|name| line.contains(name));
     let hosts = match is_url {
         true => Vec::from_iter(line.split("://").skip(1).filter_map(|rest| rest.rsplit('@').next())),
-        false if line.contains("host") && !line.contains("mail") && !line.contains("smtp") => {
+        false if line.contains("host") && !OTHER_HOSTS.iter().any(|word| line.contains(word)) => {
             line.split(['"', '\'', '`']).skip(1).step_by(2).collect()
         }
         false => Vec::new(),
@@ -154,6 +156,7 @@ mod tests {
             ("url = 'postgres://me.too:secret@localhost:5432/shop.v2'", false),
             ("url = `postgres://${user}@${config.host}/shop`", false),
             ("app.run(host='0.0.0.0')", false),
+            ("allowedHosts: ['shop.example.com']", false),
             ("host: 'smtp.example.com'", false),
         ] {
             assert_eq!(super::names_remote_server(line), is_remote, "{line}");
