@@ -5,6 +5,7 @@ mod imports;
 mod packages;
 mod pins;
 
+use crate::connection_part::ConnectionPart;
 use crate::folder::Folder;
 use crate::port;
 use crate::program::{BROWSER_NOTE, Database, MONGODB_NOTE, Program, RequiredVariable, Sqlite, owned};
@@ -50,6 +51,7 @@ const SYSTEM_PACKAGES: &[(&str, &str)] = &[
 /// Files that import a package's application, and with it the modules that register its routes.
 const LAUNCHERS: &[&str] =
     &["wsgi.py", "startup.py", "run.py", "application.py", "app.py", "main.py", "server.py"];
+const SQLALCHEMY: &[&str] = &["sqlalchemy", "flask-sqlalchemy", "sqlmodel"];
 /// SQLAlchemy's drivers: the database, the package, whether it is for asyncio, and the URL's scheme.
 const SCHEMES: &[(Database, &str, bool, &str)] = &[
     (Database::Postgres, "asyncpg", true, "postgresql+asyncpg"),
@@ -145,7 +147,26 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     if program.sqlite.is_none() && !program.has_sql_server() && !program.has_generated_settings() {
         program.sqlite = sources.files().find_map(|(_, code)| sqlite_of(code));
     }
-    Some(program)
+    Some(with_default_database(folder, &packages, program))
+}
+
+/// Without a driver for a server, SQLAlchemy can only use SQLite. Some apps still need its URL in a variable.
+fn with_default_database(folder: &Folder<'_>, packages: &Packages, mut program: Program) -> Program {
+    let sources = folder.sources();
+    let names_file = sources.contain("sqlite:") || sources.contain("sqlite+");
+    let has_own = program.has_sql_server() || names_file || folder.uploads(".env");
+    if has_own || program.has_generated_settings() || !SQLALCHEMY.iter().any(|name| packages.has(name)) {
+        return program;
+    }
+    let is_url = |name: &String| ConnectionPart::of(name, Database::Postgres) == Some(ConnectionPart::Url);
+    let driver =
+        if packages.has("aiosqlite") && sources.contain("create_async_engine(") { "+aiosqlite" } else { "" };
+    for name in sources.variables().into_iter().filter(is_url) {
+        program.required_variables.retain(|required| required.name != name);
+        program.env.insert(name, format!("sqlite{driver}:///app.db"));
+        program.sqlite = Some(Sqlite::InInstance);
+    }
+    program
 }
 
 /// Whether a subfolder with its own packages runs without the folder above it, and so becomes a service.
@@ -212,7 +233,7 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
 /// The scheme with which SQLAlchemy uses the driver that a program has. `None` if the program also connects without it.
 pub(crate) fn url_scheme(folder: &Folder<'_>, sources: &Sources, database: Database) -> Option<&'static str> {
     let packages = Packages::find(folder);
-    let uses_it = ["sqlalchemy", "flask-sqlalchemy", "sqlmodel"].iter().any(|name| packages.has(name));
+    let uses_it = SQLALCHEMY.iter().any(|name| packages.has(name));
     let direct = ["psycopg2.connect(", "psycopg.connect(", "asyncpg.connect(", "asyncpg.create_pool("];
     if !uses_it || packages.has("django") || direct.iter().any(|call| sources.contain(call)) {
         return None;
@@ -227,7 +248,7 @@ pub(crate) fn url_scheme(folder: &Folder<'_>, sources: &Sources, database: Datab
 }
 
 fn sqlite_of(code: &str) -> Option<Sqlite> {
-    ["sqlite:", "import sqlite3", "import aiosqlite"]
+    ["sqlite:", "sqlite+", "import sqlite3", "import aiosqlite"]
         .iter()
         .any(|sign| code.contains(sign))
         .then_some(Sqlite::InInstance)
@@ -419,6 +440,22 @@ mod tests {
             (
                 &[FLASK, ("requirements.txt", "Flask-SQLAlchemy\npsycopg")],
                 &["release_command", "create_all()"],
+            ),
+            (
+                &[
+                    FLASK,
+                    ("requirements.txt", "Flask-SQLAlchemy"),
+                    ("config.py", "os.getenv('DATABASE_URI')"),
+                ],
+                &["DATABASE_URI = \"sqlite:///app.db\"", "to SQLite is lost", "!release_command"],
+            ),
+            (
+                &[
+                    FLASK,
+                    ("requirements.txt", "sqlalchemy\npymysql"),
+                    ("config.py", "os.getenv('DATABASE_URI')"),
+                ],
+                &["!sqlite"],
             ),
             (&[("shop/__init__.py", factory)], &["shop:create_app()", "secret-key = { generate = true"]),
             (&[FLASK, ("config.py", "os.getenv('STRIPE_SECRET_KEY')")], &["!generate"]),

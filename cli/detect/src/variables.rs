@@ -23,6 +23,8 @@ const URL_NAMES: &[&str] = &[
     "SITE_ROOT",
     "SITE_URL",
 ];
+/// Variables by which apps tell production from development, which is usually their default.
+const MODE_NAMES: &[&str] = &["APP_ENV", "ENV", "ENVIRONMENT"];
 /// The variables that `atoll add` sets.
 const DATABASE_NAMES: &[&str] = &["DATABASE_URL", "REDIS_URL"];
 /// The length of the keys of Heroku's generator `secret`.
@@ -45,6 +47,13 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
             || is_own_key(name)
             || (has_database && DATABASE_NAMES.contains(&name.as_str())))
     });
+    let sources = folder.sources();
+    if ["'production'", "\"production\""].iter().any(|word| sources.contain(word)) {
+        for name in sources.variables().into_iter().filter(|name| MODE_NAMES.contains(&name.as_str())) {
+            program.required_variables.retain(|required| required.name != name);
+            program.env.entry(name).or_insert_with(|| "production".to_owned());
+        }
+    }
     for (source, declarations) in declarations::read(folder) {
         let mut optional = Vec::new();
         for declared in declarations.into_iter().take(VARIABLES_MAX) {
@@ -75,7 +84,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
         program.notes.extend(optional_note(source, &optional));
     }
     // Otherwise the app signs with the default in its public source, or fails at the first login.
-    let keys = folder.sources().variables().into_iter().filter(|name| is_own_key(name));
+    let keys = sources.variables().into_iter().filter(|name| is_own_key(name));
     for name in keys.filter(|name| !program.env.contains_key(name) && secret_of_variable(name).is_ok()) {
         program.secrets.entry(name).or_insert(KEY_LENGTH);
     }
@@ -158,6 +167,14 @@ mod tests {
                 "!\"none\"",
             ],
         )]);
+    }
+
+    #[test]
+    fn an_app_with_a_production_mode_gets_it() {
+        check(&[
+            (&[SERVER, ("a.py", "os.getenv('APP_ENV') == 'production'")], &["APP_ENV = \"production\""]),
+            (&[SERVER, ("a.py", "os.getenv('APP_ENV') == 'live'")], &["!APP_ENV"]),
+        ]);
     }
 
     #[test]

@@ -102,7 +102,8 @@ fn project(folder: &Folder<'_>, path: &str, sources: &Sources, packages: &mut Pa
         |name| RequiredVariable { name, source: "Django's settings module", description: String::new() };
     program.required_variables.extend(required.into_iter().map(variable));
     program.release_command = owned(&["python", &literal(&manage), "migrate", "--noinput"]);
-    program.sqlite = code.contains("sqlite").then_some(Sqlite::InVolume);
+    program.sqlite = (code.contains("sqlite") || !code.contains("db.backends.") && code.contains("ENGINE"))
+        .then_some(Sqlite::InVolume);
     if !code.contains("DATABASES") {
         program.release_command.clear();
     }
@@ -179,7 +180,11 @@ fn settings_code(folder: &Folder<'_>, module: &str) -> String {
     let above = path.rsplit_once('/').map_or("", |(above, _)| above);
     let bases =
         [above, &path].map(|folder| ["base", "common", "__init__"].map(|name| format!("{folder}/{name}.py")));
-    let files = [format!("{path}.py")].into_iter().chain(bases.into_iter().flatten());
+    // A package may gather its settings from a module for each subject.
+    let package = folder.read(&format!("{path}/__init__.py")).unwrap_or_default();
+    let parts = package.lines().filter_map(|line| line.strip_prefix("from .")?.split(' ').next());
+    let parts = parts.filter(|name| is_module(name)).map(|name| format!("{path}/{name}.py"));
+    let files = [format!("{path}.py")].into_iter().chain(bases.into_iter().flatten()).chain(parts);
     let code = files
         .filter(|file| !file.starts_with('/'))
         .filter_map(|file| folder.read(&file))
@@ -210,6 +215,15 @@ mod tests {
                 &["makemigrations notes --noinput"],
             ),
             (&[manage, wsgi, apps, models, ("notes/migrations/0001_initial.py", "")], &["!makemigrations"]),
+            (
+                &[
+                    manage,
+                    wsgi,
+                    ("shop/settings/__init__.py", "from .data import *"),
+                    ("shop/settings/data.py", "DATABASES = {'ENGINE': os.getenv('ENGINE')}"),
+                ],
+                &["migrate --noinput && exec gunicorn", "volume = "],
+            ),
             (&[manage, wsgi, plain, models], &["!makemigrations"]),
             (
                 &[manage, wsgi, ("shop/settings.py", "INSTALLED_APPS = ['debug_toolbar']")],
