@@ -19,6 +19,10 @@ const TLS_SETTINGS: [&str; 8] = [
     "\"sslmode\": \"require\"",
 ];
 
+/// The further databases of a new Rails 8 app: their keys in `database.yml`, and their variables.
+const RAILS_DATABASES: [(&str, &str); 3] =
+    [("cache:", "CACHE_DATABASE_URL"), ("queue:", "QUEUE_DATABASE_URL"), ("cable:", "CABLE_DATABASE_URL")];
+
 /// How a program is told about its database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectionSettings {
@@ -62,7 +66,7 @@ impl ConnectionSettings {
 
 /// The variables that a framework reads by itself.
 fn of_framework(folder: &Folder<'_>, database: Database) -> Vec<(&'static str, ConnectionPart)> {
-    use ConnectionPart::{Driver, Host, JdbcUrl, Name, Password, Port, Url, User};
+    use ConnectionPart::{Driver, Host, JdbcUrl, Name, Password, Port, ServerUrl, Url, User};
     let build =
         folder.first(&["pom.xml", "build.gradle.kts", "build.gradle"]).and_then(|name| folder.read(name));
     let is_spring = build.is_some_and(|text| text.contains("org.springframework.boot"));
@@ -74,6 +78,13 @@ fn of_framework(folder: &Folder<'_>, database: Database) -> Vec<(&'static str, C
             ("SPRING_DATASOURCE_USERNAME", User),
             ("SPRING_DATASOURCE_PASSWORD", Password),
         ],
+        // Rails gives DATABASE_URL only to its primary database, and creates the others in `db:prepare`.
+        Database::Postgres if folder.has("bin/rails") => {
+            let text = folder.read("config/database.yml").unwrap_or_default();
+            let further =
+                RAILS_DATABASES.iter().filter(|(key, _)| text.lines().any(|line| line.trim() == *key));
+            further.map(|(_, name)| (*name, ServerUrl)).collect()
+        }
         _ if folder.has("artisan") => vec![
             ("DB_CONNECTION", Driver(if database == Database::Mysql { "mysql" } else { "pgsql" })),
             ("DB_HOST", Host),
@@ -127,6 +138,9 @@ mod tests {
         let pool = Files(&[("db.js", "new Pool({ connectionString: process.env.DATABASE })")]);
         assert_eq!(ConnectionSettings::detect(&pool, ".", Postgres).variables["DATABASE"], Url);
         assert_eq!(names(&[code, (".env.example", "DB_HOST=localhost")]), ["DB_HOST", "DB_NAME", "DB_URL"]);
+        let rails = Files(&[("bin/rails", ""), ("config/database.yml", "production:\n  queue:\n")]);
+        let variables = ConnectionSettings::detect(&rails, ".", Postgres).variables;
+        assert_eq!(Vec::from_iter(variables), [("QUEUE_DATABASE_URL".to_owned(), ServerUrl)]);
         assert!(names(&[("artisan", "")]).contains(&"DB_CONNECTION".to_owned()));
     }
 

@@ -11,6 +11,8 @@ const SQL_WORDS: &[&str] = &["DB", "DATABASE", "SQL", "RDS", "TYPEORM"];
 pub enum ConnectionPart {
     /// All parts, as a URL.
     Url,
+    /// A URL without the database's name, which the program has in its own configuration.
+    ServerUrl,
     /// The address and the database's name, as JDBC takes them.
     JdbcUrl,
     /// The server's name.

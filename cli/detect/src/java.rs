@@ -9,12 +9,14 @@ use atoll_model::runtime::Runtime;
 const TRUSTED_PROXIES: &str = "-Dserver.tomcat.remoteip.internal-proxies=198[.]18[.]0[.]3|127[.]0[.]0[.]1";
 
 const RELEASES: Releases = Releases::of(Runtime::JAVA);
+/// Gradle builds with exactly the JDK that follows this.
+const TOOLCHAIN: &str = "JavaLanguageVersion.of(";
 /// What stands before the version in the files of Heroku, Maven and Gradle.
 const VERSION_SIGNS: &[&str] = &[
     "java.runtime.version=",
     "<java.version>",
     "<maven.compiler.release>",
-    "JavaLanguageVersion.of(",
+    TOOLCHAIN,
     "JavaVersion.VERSION_",
 ];
 const DRIVERS: &[(Database, &[&str])] = &[
@@ -30,7 +32,9 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         "pom.xml" => ("mvn", "mvnw", "--batch-mode -DskipTests package", "target"),
         _ => ("gradle", "gradlew", "--no-daemon assemble", "build/libs"),
     };
-    let command = if folder.has(wrapper) { format!("sh ./{wrapper}") } else { tool.to_owned() };
+    // Maven's images set this variable to a folder, which its wrapper would take for a goal.
+    let unset = if tool == "mvn" { "MAVEN_CONFIG= " } else { "" };
+    let command = if folder.has(wrapper) { format!("{unset}sh ./{wrapper}") } else { tool.to_owned() };
     let is_spring = text.contains("org.springframework.boot");
     let port: &[&str] = if is_spring {
         &["-Dserver.port=$PORT", "-Dserver.forward-headers-strategy=native", TRUSTED_PROXIES]
@@ -56,9 +60,11 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     if !is_spring && program.databases.iter().any(|database| *database != Database::Redis) {
         program = program.note("next: DATABASE_URL is no JDBC URL: set the app's data source in `env`");
     }
-    let named = VERSION_SIGNS.iter().find_map(|sign| text.split_once(sign)).map(|(_, rest)| {
+    let named = VERSION_SIGNS.iter().find_map(|sign| Some((*sign, text.split_once(sign)?.1)));
+    let named = named.map(|(sign, rest)| {
         let rest = rest.trim_start_matches("1.").trim_start_matches("1_");
-        format!(">={}", rest.split(|char: char| !char.is_ascii_digit()).next().unwrap_or_default())
+        let operator = if sign == TOOLCHAIN { "" } else { ">=" };
+        format!("{operator}{}", rest.split(|char: char| !char.is_ascii_digit()).next().unwrap_or_default())
     });
     let version = RELEASES.named([named]);
     let image = match tool {
@@ -82,7 +88,7 @@ mod tests {
         check(&[
             (
                 &[("pom.xml", "org.springframework.boot <java.version>17</java.version>"), ("mvnw", "")],
-                &["-Dserver.port=$PORT", "sh ./mvnw --batch-mode", "java = \">=17\""],
+                &["-Dserver.port=$PORT", "MAVEN_CONFIG= sh ./mvnw --batch-mode", "java = \">=17\""],
             ),
             (
                 &[("build.gradle", "JavaVersion.VERSION_1_8 org.postgresql")],
@@ -92,6 +98,7 @@ mod tests {
                 &[("build.gradle", "plugins { id 'application' }")],
                 &["installDist", "[\"./.dist/bin/start\"]"],
             ),
+            (&[("build.gradle", "JavaLanguageVersion.of(17)")], &["java = \"17\""]),
             (&[("build.gradle.kts", "application {\norg.springframework.boot")], &["assemble", "app.jar"]),
         ]);
     }

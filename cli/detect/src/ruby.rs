@@ -2,7 +2,7 @@
 
 use crate::folder::Folder;
 use crate::program::{Database, Program, Sqlite, owned};
-use crate::version::{self, Releases};
+use crate::version::{self, Releases, Version};
 use atoll_model::runtime::Runtime;
 
 const RELEASES: Releases = Releases::of(Runtime::RUBY);
@@ -51,7 +51,12 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         version::of_tool(folder, "ruby"),
         arguments("ruby ").next().map(str::to_owned),
     ];
-    let version = RELEASES.named(named);
+    // Bundler refuses another patch level than the Gemfile's.
+    let pinned = arguments("ruby ").next().and_then(|text| match text {
+        ".ruby-version" => Version::exact(folder.read(text)?.trim().trim_start_matches("ruby-")),
+        _ => Version::exact(text),
+    });
+    let version = pinned.unwrap_or_else(|| RELEASES.named(named));
     Some(program.drivers(DRIVERS, uses).runtime("ruby", &version.required, format!("ruby:{}", version.tag)))
 }
 
@@ -83,7 +88,7 @@ mod tests {
         check(&[
             (
                 &[("Gemfile", "ruby '3.3.1'\ngem 'pg'"), rails, database, ("app/assets/a", "")],
-                &["release_command", "assets:precompile", "secret-key-base", "ruby = \"3.3\"", "Postgres"],
+                &["release_command", "assets:precompile", "secret-key-base", "ruby = \"3.3.1\"", "Postgres"],
             ),
             (
                 &[("Gemfile", "gem 'sqlite3'\n# gem 'redis'"), rails, database],
@@ -102,6 +107,11 @@ mod tests {
                 ],
                 &["\"ruby\", \"app.rb\"", "\"Gemfile.lock\", \"vendor/cache\"]"],
             ),
+            (
+                &[("Gemfile", "ruby file: '.ruby-version'"), rails, (".ruby-version", "3.4.2\n")],
+                &["\"3.4.2\""],
+            ),
+            (&[("Gemfile", "ruby '~> 3.3.1'"), rails], &["ruby = \"3.3\""]),
             (&[("Gemfile", "gem 'jekyll'"), ("index.html", "")], &["static = "]),
         ]);
     }

@@ -12,6 +12,15 @@ pub(crate) struct Version {
     pub(crate) tag: String,
 }
 
+impl Version {
+    /// The version of a tool that refuses all others. `None` if the text is a range.
+    pub(crate) fn exact(text: &str) -> Option<Self> {
+        let version =
+            Some(dotted(&numbers(text))).filter(|version| !version.is_empty() && version == text)?;
+        Some(Self { required: version.clone(), tag: version })
+    }
+}
+
 /// How a language numbers its releases.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Releases {

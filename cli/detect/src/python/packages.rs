@@ -100,8 +100,13 @@ impl Packages {
         let names: BTreeSet<String> = lines.iter().map(|line| name_of(line)).collect();
         let pins = lines.iter().filter_map(|line| Some((name_of(line), pinned_version(line)?)));
         let pins = Pins(pins.collect());
-        let added =
-            pins.bounds().filter(|(name, _)| !names.contains(*name)).map(|(_, bound)| bound).collect();
+        let bounds = pins.bounds().filter(|(name, _)| !names.contains(*name)).map(|(_, bound)| bound);
+        // Psycopg 3 can't be imported without libpq, which minimal hosts and images lack.
+        let has_libpq = |line: &String| {
+            ["psycopg", "psycopg-binary"].contains(&&*name_of(line)) && line.contains("binary")
+        };
+        let lacks_libpq = names.contains("psycopg") && !lines.iter().any(has_libpq);
+        let added = bounds.chain(lacks_libpq.then_some("psycopg[binary]")).collect();
         let python = [
             at(&project, "project.requires-python"),
             at(&project, "tool.poetry.dependencies.python"),
@@ -302,6 +307,8 @@ mod tests {
                 &[app, ("requirements.txt", "Pillow==9.1.0"), (".python-version", "3.9")],
                 &["\"3.9\"", "!pinned"],
             ),
+            (&[app, ("requirements.txt", "psycopg==3.2.1")], &["'psycopg[binary]'"]),
+            (&[app, ("requirements.txt", "psycopg[pool,binary]")], &["!'psycopg[binary]'"]),
             (&[app, ("requirements.txt", "passlib[bcrypt]")], &["'bcrypt<5'"]),
             (&[app, ("requirements.txt", "passlib\nbcrypt==5.0.0")], &["!bcrypt<5"]),
             (&[app, ("requirements.txt", "gunicorn==20.1.0")], &["'setuptools<81'", "install_files"]),

@@ -48,6 +48,7 @@ impl DatabaseService {
                 let options = if is_libpq { "?sslmode=disable" } else { "" };
                 format!("{}://{user}:{password}@{host}:{port}{path}{options}", scheme.unwrap_or(usual))
             }
+            ConnectionPart::ServerUrl => format!("{usual}://{user}:{password}@{host}:{port}"),
             ConnectionPart::JdbcUrl => format!("jdbc:{usual}://{host}:{port}{path}"),
             ConnectionPart::Host => host.to_string(),
             ConnectionPart::Port => port.to_string(),
