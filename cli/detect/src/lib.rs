@@ -180,6 +180,14 @@ fn services_below(root: &Folder<'_>, engine: ContainerEngine) -> Vec<Service> {
             }
         }
     }
+    // Beside programs, a folder with only a Dockerfile is usually a tool, and could not be deployed anyway.
+    let needs_engine = |service: &Service| engine == ContainerEngine::Missing && !service.program.starts();
+    if !found.iter().all(needs_engine) {
+        let skipped = Vec::from_iter(found.extract_if(.., |service| needs_engine(service)));
+        found[0].program.notes.extend(skipped.iter().map(|Service { name, .. }| {
+            format!("warning: `{name}` is left out, because its Dockerfile needs a container engine, and a host has none")
+        }));
+    }
     if found.iter().any(|service| FRONTS.contains(&service.name.as_str())) {
         for service in &mut found {
             service.public = FRONTS.contains(&service.name.as_str()) || service.program.site.is_some();

@@ -202,8 +202,15 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     let launchers = LAUNCHERS.iter().filter_map(|path| modules.iter().find(|module| module.path == *path));
     let entry =
         launchers.filter(|_| module.path.contains('/')).find(|one| one.imports(name)).unwrap_or(module);
+    let search_path = entry.folder_with_imports(folder);
+    // There, `app/app.py` hides its own folder.
+    let hiding = search_path.and_then(|above| {
+        entry.path.strip_prefix(above)?.strip_prefix('/').filter(|file| *file == format!("{above}.py"))
+    });
+    let hiding = hiding.map(|file| Module { path: file.to_owned(), code: entry.code.clone() });
+    let entry = hiding.as_ref().filter(|_| framework != Framework::Streamlit).unwrap_or(entry);
     let mut program = server(framework, entry, name, packages);
-    if let Some(above) = entry.folder_with_imports(folder) {
+    if let Some(above) = search_path {
         program = program.variable("PYTHONPATH", above);
     }
     let settings =
@@ -435,6 +442,10 @@ mod tests {
             (
                 &[("shop/__init__.py", FLASK.1), ("run.py", "from shop import app\napp.run()")],
                 &["\"shop:app\""],
+            ),
+            (
+                &[("app/app.py", "import db\napp = Flask(a)"), ("app/db.py", "")],
+                &["\"app:app\"", "PYTHONPATH = \"app\""],
             ),
             (&[("src/app.py", "import db\napp = Flask(a)"), ("src/db.py", "")], &["PYTHONPATH = \"src\""]),
             (

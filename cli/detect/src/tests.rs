@@ -86,6 +86,7 @@ fn a_folder_with_several_programs_has_a_service_for_each() {
                 "(cd ./apps/web && npm run build)",
             ],
         ),
+        (&[("api/server.py", ""), ("load/Dockerfile", "")], &["`load` is left out", "![service.load]"]),
         (&[("api/server.py", ""), ("front/index.html", "")], &["files = [\"api/\"", "static = \"front\""]),
     ]);
 }

@@ -12,6 +12,8 @@ use atoll_model::variable::secret_of_variable;
 use std::collections::BTreeSet;
 
 const MODULE: &str = "atoll_settings";
+/// The settings of a build get this in place of the secret. Many refuse a key of under 50 characters.
+const BUILD_KEY: &str = "only-for-the-build-0123456789-abcdefghijklmnopqrstuvwxyz-ABCDEFGH";
 /// Apps that projects list among their tools for development, and often install in all settings: the module and its package.
 const DEVELOPMENT_APPS: &[(&str, &str)] = &[
     ("debug_toolbar", "django-debug-toolbar"),
@@ -82,7 +84,7 @@ fn project(folder: &Folder<'_>, path: &str, sources: &Sources, packages: &mut Pa
     if has_static_files || !apps.is_empty() {
         // A build has no secrets and no database, but the settings must load.
         let mut args = program.env.clone();
-        args.insert(secret.to_owned(), "only-for-the-build".to_owned());
+        args.insert(secret.to_owned(), BUILD_KEY.to_owned());
         if code.contains("DATABASE_URL") || code.contains("env.db") {
             args.insert("DATABASE_URL".to_owned(), "sqlite:////tmp/build.sqlite3".to_owned());
         }
