@@ -50,6 +50,7 @@ impl Outbound {
             egress: RefCell::new(Rc::new(Egress::of(&own, &SidecarState::default()))),
             own,
             address: OnceCell::new(),
+            addresses_by_number: RefCell::default(),
             aliases: OnceCell::new(),
             admissions: Admissions::new(requests_max),
             metrics,

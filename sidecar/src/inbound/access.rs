@@ -172,8 +172,8 @@ fn reaches_all_ports(source: &Source, serving: &InboundConfig) -> bool {
 
 /// The number at which a service of the app has called a declared port.
 fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
-    let value = fields.get(headers::PORT_NUMBER).filter(|_| reaches_all_ports(source, serving))?;
-    value.to_str().ok()?.parse().ok()
+    let value = reaches_all_ports(source, serving).then(|| fields.get(headers::CALLER_ADDRESS))??;
+    value.to_str().ok()?.split_once(' ')?.1.parse().ok()
 }
 
 /// What a request carries.

@@ -77,8 +77,9 @@ pub(super) fn source_address(
         (Some(_), Source::Public, PayloadKind::Http) => INGRESS_ADDRESS,
         (Some(_), Source::Public, _) => ANONYMOUS_ADDRESS,
         (Some(_), Source::Service(_), _) => {
-            let address =
-                fields.get(headers::CALLER_ADDRESS).and_then(|value| value.to_str().ok()?.parse().ok());
+            let address = fields
+                .get(headers::CALLER_ADDRESS)
+                .and_then(|value| value.to_str().ok()?.split(' ').next()?.parse().ok());
             address.filter(|address| is_instance_address(*address)).unwrap_or(ANONYMOUS_ADDRESS)
         }
     }

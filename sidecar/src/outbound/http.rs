@@ -32,6 +32,8 @@ pub(crate) struct Caller {
     pub(crate) own: ClusterName,
     /// The value of [`headers::CALLER_ADDRESS`].
     pub(crate) address: OnceCell<http::HeaderValue>,
+    /// The same with each number that has been called. Those are only declared ones.
+    pub(crate) addresses_by_number: RefCell<BTreeMap<u16, http::HeaderValue>>,
     /// The service of each alias in the instance's app.
     pub(crate) aliases: OnceCell<BTreeMap<String, String>>,
     /// Limits concurrent calls, and with them the memory of their bodies.
@@ -83,11 +85,23 @@ pub(super) fn not_internal(fields: &HeaderMap) -> Response<Body> {
 }
 
 impl Caller {
-    /// Tells the called instance where the call comes from.
-    pub(super) fn announce(&self, fields: &mut HeaderMap) {
-        if let Some(address) = self.address.get() {
-            fields.insert(headers::CALLER_ADDRESS, address.clone());
-        }
+    /// Tells the called instance where the call comes from, and to which number it goes.
+    pub(super) fn announce(&self, target: &CallTarget, fields: &mut HeaderMap) {
+        let Some(address) = self.address.get() else { return };
+        let with_number = |number| {
+            let text = format!("{} {number}", address.to_str().unwrap_or_default());
+            text.try_into().unwrap_or_else(|_| address.clone())
+        };
+        let value = match target.number {
+            Some(number) => self
+                .addresses_by_number
+                .borrow_mut()
+                .entry(number)
+                .or_insert_with(|| with_number(number))
+                .clone(),
+            None => address.clone(),
+        };
+        fields.insert(headers::CALLER_ADDRESS, value);
     }
 
     /// The service that a host is an alias of, also with the search domain after it.
@@ -135,7 +149,7 @@ impl Caller {
         let span = self.telemetry.trace(SpanKind::Client, &mut exchange);
         let (mut head, body) = exchange.request.into_parts();
         ensure_trace(&mut head.headers);
-        self.announce(&mut head.headers);
+        self.announce(target, &mut head.headers);
         Upgrade::announce(&head.extensions, &mut head.headers);
         let called = self.mesh.called(cluster);
         let outgoing = UpstreamRequest::new(head, body, called.to.clone(), exchange.interim).with_revisions();

@@ -20,7 +20,7 @@ pub(crate) struct CallTarget {
     pub(crate) name: MeshName,
     /// The name of a port, or the number of an undeclared one; `None`: the main port.
     pub(crate) port: Option<String>,
-    /// See [`headers::PORT_NUMBER`].
+    /// The number that was called: see [`headers::CALLER_ADDRESS`].
     pub(crate) number: Option<u16>,
 }
 
@@ -85,9 +85,6 @@ impl CallTarget {
         self.name.announce(fields);
         if let Some(port) = &self.port {
             set(fields, headers::PORT, port.as_str());
-        }
-        if let Some(number) = self.number {
-            fields.insert(headers::PORT_NUMBER, number.into());
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn open(
             .body(up.holding(Rc::clone(&admission)));
         let (mut head, body) = request.map_err(|_| unsent(Reason::BadRequest))?.into_parts();
         target.announce(&mut head.headers);
-        caller.announce(&mut head.headers);
+        caller.announce(target, &mut head.headers);
         let called = caller.mesh.called(cluster);
         let outgoing =
             UpstreamRequest::new(head, body, called.to.clone(), Downstream::default()).with_revisions();

@@ -98,9 +98,6 @@ pub const REPLAY_SOURCE: HeaderName = HeaderName::from_static("atoll-replay-src"
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
 /// The named port of the service that is to get the request. Sent to gateway and sidecar.
 pub const PORT: HeaderName = HeaderName::from_static("atoll-port");
-/// The number at which a service has called a declared port of its own app. During a deploy, an instance may have other
-/// ports than its service. Sent to gateway and sidecar.
-pub const PORT_NUMBER: HeaderName = HeaderName::from_static("atoll-port-number");
 /// The only region or instance that may serve a call: an [`atoll_model::InstanceSelector`]. Sent to the gateway, which
 /// confirms it on the response.
 pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");
@@ -108,7 +105,9 @@ pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");
 pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
 /// Beside [`LOOKUP`]: searches the organization for the instance with this address or id.
 pub const LOOKUP_INSTANCE: HeaderName = HeaderName::from_static("atoll-lookup-instance");
-/// The address of the calling instance. It authorizes nothing.
+/// The address of the calling instance. It authorizes nothing. For a declared port of its own app, a space and the number
+/// that it has called follow: during a deploy, an instance may have other ports than its service. A field of its own would
+/// add 1.5 % to each call.
 pub const CALLER_ADDRESS: HeaderName = HeaderName::from_static("atoll-caller-address");
 /// The [`PROTOCOL`] of an OPTIONS request that asks whether the undeclared TCP port in [`PORT`] has a listener.
 pub const TCP_PORT_QUERY: &str = "tcp-port";
