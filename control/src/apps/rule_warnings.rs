@@ -8,7 +8,7 @@ use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
 use atoll_model::{ClusterName, HostSpec, OrgName, Protocol, ServiceName, ServiceSpec};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings for a deploy of `app`. With `only`, just that service is deployed.
 pub(crate) fn of_deploy(
@@ -35,7 +35,7 @@ pub(crate) fn of_deploy(
     warnings.extend(replaced.iter().filter_map(changed_identity));
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
-    warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_protocol(one)]).flatten());
+    warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
@@ -205,10 +205,9 @@ fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Opti
 
 /// Warns that callers know a service's ports from its previous revision until a release is promoted.
 fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
-    let numbers = |spec: &ServiceSpec| {
-        BTreeSet::from_iter(spec.ports.values().map(|named| named.port).chain(spec.fixed_port()))
-    };
-    let number = *numbers(new).difference(&numbers(old)).next().filter(|_| starts_release(service, new))?;
+    let before = declared_ports(old);
+    let number = declared_ports(new).into_keys().find(|number| !before.contains_key(number));
+    let number = number.filter(|_| starts_release(service, new))?;
     Some(format!(
         "until the release of `{}` is promoted, calls to its new port {number} can be refused: change its callers in a \
          later deploy, or deploy this change with the strategy `rolling`",
@@ -216,20 +215,36 @@ fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> 
     ))
 }
 
-/// Warns that instances refuse the protocol of another revision, unless it comes from their own app.
-fn changed_protocol(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
-    let serves_siblings = old.network_identity && new.network_identity;
-    let callers = if serves_siblings { "other apps" } else { "other services" };
-    let port = match old.protocol.is_http() && new.fixed_port() != Some(80) {
-        true => "; port 80 no longer leads to it",
+/// Warns that callers go by a service's new ports as soon as its deploy begins, while its previous instances still serve.
+fn changed_ports(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let (before, after) = (declared_ports(old), declared_ports(new));
+    let changed = before.iter().filter(|(number, port)| after.get(number) != Some(port));
+    let numbers = Vec::from_iter(changed.map(|(number, _)| number.to_string()));
+    let is_reused = |(number, (name, _)): (&u16, &(Option<&str>, bool))| {
+        after.get(number).is_some_and(|(other, _)| other != name)
+    };
+    let crossing = match before.iter().any(is_reused) {
+        true => ". Without a network identity on both sides, they can reach another of its ports",
         false => "",
     };
-    (old.protocol.is_http() != new.protocol.is_http()).then(|| {
+    (!numbers.is_empty()).then(|| {
         format!(
-            "`{}` changes its protocol, so calls of {callers} can be refused while instances of both revisions run{port}",
-            service.cluster.service
+            "`{}` changes the name or the protocol of port {}, or gives it up. Calls to it can fail from the start of the \
+             deploy, also if that fails{crossing}",
+            service.cluster.service,
+            numbers.join(" and ")
         )
     })
+}
+
+/// Each number at which a service is called, with its port's name and whether that speaks HTTP.
+fn declared_ports(spec: &ServiceSpec) -> BTreeMap<u16, (Option<&str>, bool)> {
+    let is_http = spec.protocol.is_http();
+    let main =
+        spec.fixed_port().into_iter().chain(is_http.then_some(80)).map(|number| (number, (None, is_http)));
+    let named =
+        spec.ports.iter().map(|(name, one)| (one.port, (Some(name.as_str()), one.protocol.is_http())));
+    main.chain(named).collect()
 }
 
 /// Warns if new code comes with a changed guard: the previous code serves under it.

@@ -123,6 +123,7 @@ pub(super) fn authorize_request(
 
 /// Checks that a caller may use the ports that the manifest does not declare.
 pub(super) fn authorize_undeclared(source: &Source, serving: &InboundConfig) -> Result<(), DenyCause> {
+    reaches_all_ports(source, serving).ok_or(DenyCause::Port)?;
     authorize(serving.policy.as_ref(), source.caller(), Operation::Bytes).map(drop).map_err(DenyCause::Policy)
 }
 
@@ -147,10 +148,13 @@ fn select_port(
             None => name.parse().ok().filter(|_| reaches_all).map(undeclared),
         },
     };
-    let by_number =
-        number.filter(|number| by_name.and_then(|port| serving.number_of(port)) != Some(*number)).and_then(
-            |number| serving.declared_at(number).or_else(|| by_name.is_none().then(|| undeclared(number))),
-        );
+    let by_number = number
+        .filter(|number| by_name.and_then(|port| serving.number_of(port)) != Some(*number))
+        .and_then(|number| {
+            serving
+                .declared_at(number)
+                .or_else(|| (by_name.is_none() && reaches_all).then(|| undeclared(number)))
+        });
     let Some(port) = by_number.or(by_name) else {
         let is_query = matches!(payload, PayloadKind::PortQuery { .. });
         return is_query.then_some(InboundPort::Main).ok_or(DenyCause::Port);
@@ -170,9 +174,10 @@ fn reaches_all_ports(source: &Source, serving: &InboundConfig) -> bool {
         && matches!(source, Source::Service(caller) if caller.app == serving.cluster.app)
 }
 
-/// The number at which a service of the app has called a declared port.
+/// The number at which a service has called a declared port.
 fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
-    let value = reaches_all_ports(source, serving).then(|| fields.get(headers::CALLER_ADDRESS))??;
+    let applies = serving.own_address.is_some() && *source != Source::Public;
+    let value = applies.then(|| fields.get(headers::CALLER_ADDRESS))??;
     value.to_str().ok()?.split_once(' ')?.1.parse().ok()
 }
 

@@ -105,7 +105,7 @@ pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");
 pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
 /// Beside [`LOOKUP`]: searches the organization for the instance with this address or id.
 pub const LOOKUP_INSTANCE: HeaderName = HeaderName::from_static("atoll-lookup-instance");
-/// The address of the calling instance. It authorizes nothing. For a declared port of its own app, a space and the number
+/// The address of the calling instance. It authorizes nothing. For a declared port, a space and the number
 /// that it has called follow: during a deploy, an instance may have other ports than its service. A field of its own would
 /// add 1.5 % to each call.
 pub const CALLER_ADDRESS: HeaderName = HeaderName::from_static("atoll-caller-address");

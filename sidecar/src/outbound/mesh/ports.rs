@@ -69,9 +69,10 @@ impl Mesh {
     pub(crate) async fn proxied_port(&self, status: &ServiceStatus, name: MeshName, port: u16) -> CallTarget {
         match self.reaches_all_ports(status, &name) {
             true => self.resolve_port(status, name, port, Protocol::Tcp).await.target,
-            false => status
-                .port(name.clone(), port)
-                .map_or(CallTarget { name, port: None, number: None }, |found| found.target),
+            false => match status.port(name.clone(), port) {
+                Some(found) => with_number(found, status, port).target,
+                None => CallTarget { name, port: None, number: None },
+            },
         }
     }
 
@@ -88,18 +89,14 @@ impl Mesh {
             _ => found.protocol.accepts_connections(),
         };
         let declared = status.port(name.clone(), port).filter(suits);
-        let reaches_all = self.reaches_all_ports(status, &name);
-        let may_have_listener = status.is_wildcard(port) && reaches_all;
+        let may_have_listener = status.is_wildcard(port) && self.reaches_all_ports(status, &name);
         let target = CallTarget { name, port: Some(port.to_string()), number: None };
         match declared {
-            Some(mut found)
+            Some(found)
                 if !may_have_listener
                     || !Box::pin(self.has_listener(&target, status, port, transport)).await =>
             {
-                let is_default = found.protocol.is_http() && port == 80;
-                let is_by_number = reaches_all && !may_have_listener && !is_default;
-                found.target.number = is_by_number.then_some(port);
-                found
+                with_number(found, status, port)
             }
             _ => ServicePort { target, protocol: transport, is_open: status.is_healthy },
         }
@@ -159,4 +156,11 @@ impl Mesh {
         let probe = self.forward(&called, target.name.selector.as_ref(), &outgoing, &tries);
         Some(tokio::time::timeout(LOOKUP_TIMEOUT, probe).await.ok()?.ok()?.status())
     }
+}
+
+/// Adds the called number to a declared port, unless that number only stands for the main port.
+fn with_number(mut found: ServicePort, status: &ServiceStatus, port: u16) -> ServicePort {
+    let is_alias = status.is_wildcard(port) || (found.protocol.is_http() && port == 80);
+    found.target.number = (!is_alias && !status.is_external).then_some(port);
+    found
 }

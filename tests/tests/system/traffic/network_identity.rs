@@ -252,7 +252,8 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         ("raw", "127.0.0.1:8002", "port = 8002\nprotocol = 'tcp'"),
         ("pages", "::1:6001 :6002", "port = 6001"),
     ];
-    deploy(&platform, "shop", &services, "");
+    deploy(&platform, "shop", &services, "[[allow]]\nto = 'db'\nfrom = ['caller', 'globex/crm/caller']");
+    deploy(&platform, "crm", &services[..1], "");
     let file = platform.scratch("shop").join("atoll.toml");
     // The new instances never become healthy, so the old ones stay in service.
     let changes = [
@@ -272,7 +273,10 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
     });
     fs::write(&file, next).unwrap();
     let begun = platform.atoll().run(&["deploy", "--no-wait", "-f", file.to_str().unwrap()]).expect_code(0);
-    assert!(begun.stderr.contains("`api` changes its protocol, so calls of other apps"), "{begun:?}");
+    assert!(
+        begun.stderr.contains("`api` changes the name or the protocol of port 80 and 8001,"),
+        "{begun:?}"
+    );
     let call = |call| evaluate(&platform, "shop/caller", call);
     wait_until("callers know the new protocols", SOON, || {
         call("tcp('api', 80) == tcp('pages', 6001) == 'refused' != tcp('raw', 80)") == "True"
@@ -288,6 +292,8 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         let response = call(expression);
         assert!(response.starts_with(start), "{expression}: {response}");
     }
+    let of_other_app = evaluate(&platform, "crm/caller", "tcp('db.shop.internal', 7001)");
+    assert!(of_other_app.starts_with("64:"), "{of_other_app}");
 }
 
 #[test]
