@@ -36,6 +36,7 @@ pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
     let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
     let named = match *tool {
         "@11ty/eleventy" => eleventy_output(folder),
+        "next" => config(folder, tool).and_then(|code| folder_setting(&code, "distDir")),
         _ => config(folder, tool).and_then(|code| folder_setting(&code, "outDir")),
     };
     let output = named
@@ -57,6 +58,7 @@ fn base_path(folder: &Folder<'_>, tool: &str) -> Option<String> {
         "react-scripts" => folder.read_json("package.json")?["homepage"].as_str()?.to_owned(),
         "@docusaurus/core" => setting("docusaurus", "baseUrl")?,
         "@vue/cli-service" => setting("vue", "publicPath")?,
+        "@11ty/eleventy" => folder_setting(&eleventy_config(folder)?, "pathPrefix")?,
         "next" => setting("next", "basePath")?,
         "astro" | "vite" => setting(tool, "base")?,
         _ => return None,
@@ -94,10 +96,13 @@ fn folder_setting(code: &str, key: &str) -> Option<String> {
     Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
 }
 
+fn eleventy_config(folder: &Folder<'_>) -> Option<String> {
+    config(folder, "eleventy").or_else(|| folder.read(".eleventy.js"))
+}
+
 /// Plugins have a key `output` too, so only that of `dir` counts.
 fn eleventy_output(folder: &Folder<'_>) -> Option<String> {
-    let code = config(folder, "eleventy").or_else(|| folder.read(".eleventy.js"))?;
-    folder_setting(code.rsplit_once("dir:")?.1.split('}').next()?, "output")
+    folder_setting(eleventy_config(folder)?.rsplit_once("dir:")?.1.split('}').next()?, "output")
 }
 
 /// VitePress builds below the folder that its command names. Beside another build, it is only that project's manual.
@@ -138,7 +143,17 @@ mod tests {
         let vite = ("package.json", r#"{"scripts":{"build":"vite build"},"devDependencies":{"vite":"7"}}"#);
         let config = |code| ("vite.config.ts", code);
         let react = r#"{"homepage":"https://me.github.io/cv","scripts":{"build":"a"},"dependencies":{"react-scripts":"5"}}"#;
+        let package = |name| format!(r#"{{"scripts":{{"build":"a"}},"dependencies":{{"{name}":"1"}}}}"#);
+        let (eleventy, next) = (package("@11ty/eleventy"), package("next"));
         check(&[
+            (&[("package.json", &eleventy), (".eleventy.js", "{ pathPrefix: '/a/' }")], &["/ /a/ 302!"]),
+            (
+                &[
+                    ("package.json", &next),
+                    ("next.config.js", "{ output: 'export', distDir: 'b', basePath: '/a' }"),
+                ],
+                &["static = \"b\"", "/ /a/ 302!"],
+            ),
             (
                 &[vite, config("{ base: '/a/b-c/' }")],
                 &["mkdir -p a/b-c ", "/ /a/b-c/ 302!", "static = \"dist\""],
