@@ -1,12 +1,16 @@
 //! The specification of a service, as a revision stores it.
 
+mod check;
 pub mod container;
+mod faults;
 pub mod key;
 pub mod keys;
 pub mod port;
 pub mod restart;
 pub mod secrets;
 pub mod shared_volume;
+
+pub use self::check::{Check, CheckKind, HttpCheck};
 
 use self::container::ContainerSpec;
 use self::key::ServiceKey;
@@ -34,8 +38,6 @@ use crate::template::VariableTemplate;
 use crate::traffic::TrafficSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
-use std::path::Path;
 use utoipa::ToSchema;
 
 /// The number of instances in a region.
@@ -64,116 +66,6 @@ pub struct Bundle {
 pub struct BuiltFiles {
     /// Folders of the bundle that come first in `PATH`.
     pub path: Vec<String>,
-}
-
-/// The kind of a health check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase", tag = "kind")]
-pub enum CheckKind {
-    /// A GET must return what is expected.
-    Http(HttpCheck),
-    /// gRPC's health service must say that the instance serves.
-    Grpc {
-        /// The service that is asked about; empty: the whole server.
-        #[serde(default, skip_serializing_if = "String::is_empty")]
-        service: String,
-    },
-    /// The port must accept a connection.
-    Tcp,
-    /// A command must exit with status 0. It runs in the instance's folder with its environment.
-    Exec {
-        /// Program and arguments, as in `run`.
-        run: Vec<String>,
-    },
-}
-
-/// What a check asks for over HTTP, and what it expects.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-pub struct HttpCheck {
-    /// Path and query, starting with `/`.
-    pub path: String,
-    /// Whether it speaks HTTP/2, with prior knowledge.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub http2: bool,
-    /// The statuses that are good; empty: from 200 to 399.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub status: Vec<u16>,
-    /// A text that the response's body must contain in its first 64 KiB; empty: any.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub body: String,
-}
-
-impl HttpCheck {
-    /// The longest [`Self::body`], in bytes.
-    pub const BODY_BYTES_MAX: usize = 1024;
-    /// The most entries of [`Self::status`].
-    pub const STATUSES_MAX: usize = 16;
-
-    /// A check that expects any good status.
-    #[must_use]
-    pub fn of(path: &str) -> Self {
-        Self { path: path.to_owned(), ..Self::default() }
-    }
-
-    /// What is wrong with it: the field and the reason.
-    #[must_use]
-    pub fn faults(&self) -> Vec<(&'static str, &'static str)> {
-        let mut faults = Vec::new();
-        if !Check::is_path(&self.path) {
-            let what = "a path starts with `/` and holds at most 1024 printable ASCII characters, no spaces and no `#`";
-            faults.push(("path", what));
-        }
-        if self.status.len() > Self::STATUSES_MAX
-            || self.status.iter().any(|code| !(200..=599).contains(code))
-        {
-            faults.push(("status", "expected at most 16 statuses from 200 to 599"));
-        }
-        if self.body.len() > Self::BODY_BYTES_MAX {
-            faults.push(("body", "expected at most 1024 bytes"));
-        }
-        faults
-    }
-}
-
-/// A health check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Check {
-    /// What the check does.
-    #[serde(flatten)]
-    pub kind: CheckKind,
-    /// The named port that it asks. Default: the main port.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub port: Option<PortName>,
-    /// Time between two checks, ms.
-    pub every_ms: u64,
-    /// Maximum wait for a result, ms.
-    pub timeout_ms: u64,
-    /// Time after the start in which failures don't count, ms.
-    pub grace_ms: u64,
-    /// Consecutive successes until the check passes.
-    pub up: u32,
-    /// Consecutive failures until the check fails.
-    pub down: u32,
-}
-
-impl Check {
-    /// Maximum checks of a service.
-    pub const COUNT_MAX: usize = 8;
-    /// The valid range of [`Self::every_ms`].
-    pub const EVERY_MS: RangeInclusive<u64> = 50..=3_600_000;
-    /// The valid range of [`Self::timeout_ms`].
-    pub const TIMEOUT_MS: RangeInclusive<u64> = 10..=60_000;
-    /// The valid range of [`Self::grace_ms`].
-    pub const GRACE_MS: RangeInclusive<u64> = 0..=3_600_000;
-    /// The valid range of [`Self::up`] and [`Self::down`].
-    pub const TIMES: RangeInclusive<u32> = 1..=100;
-
-    /// Whether the path is valid for an HTTP check.
-    #[must_use]
-    pub fn is_path(path: &str) -> bool {
-        let clean = path.bytes().all(|b| b.is_ascii_graphic() && b != b'#');
-        path.starts_with('/') && clean && path.len() <= 1024
-    }
 }
 
 /// The content of a revision: everything that a host needs to run an instance, and control to place it.
@@ -452,79 +344,6 @@ impl ServiceSpec {
         limits.soft.or(limits.hard).is_some() || !self.scaling.is_default()
     }
 
-    /// What does not go together with volumes, each with the name of its field.
-    #[must_use]
-    pub fn volume_faults(&self) -> Vec<(&'static str, String)> {
-        if self.mounted_volumes().next().is_none() {
-            return Vec::new();
-        }
-        let mut faults =
-            Vec::from_iter(self.shared_volume_fault().map(|fault| ("volumes", fault.to_owned())));
-        if !self.volumes.is_empty()
-            && (self.release.is_side_by_side() || self.release.open_pages_ms.is_some())
-        {
-            let what = "two revisions can't run side by side with one volume: use the strategy \"rolling\" or \"immediate\"";
-            faults.push(("release", what.to_owned()));
-        }
-        if self.schedule.is_some() {
-            faults.push(("volumes", "a scheduled job may run on any host, and has no volumes".to_owned()));
-        }
-        let mut paths = BTreeSet::from(["/tmp".to_owned(), "/run/secrets".to_owned()]);
-        for volume in self.mounted_volumes().filter(|_| self.image.is_some()) {
-            let path = volume.path_in_container();
-            if !paths.insert(path.clone()) {
-                faults.push(("volumes", format!("something else is at `{path}` in the container")));
-            }
-        }
-        let in_app = Vec::from_iter(self.mounted_volumes().filter(|volume| volume.path_in_app().is_some()));
-        let contains = |outer: &Volume, inner: &Volume| {
-            let paths = outer.path_in_app().zip(inner.path_in_app());
-            outer.name != inner.name
-                && paths.is_some_and(|(outer, inner)| Path::new(inner).starts_with(outer))
-        };
-        if let Some(inner) = in_app.iter().find(|inner| in_app.iter().any(|outer| contains(outer, inner))) {
-            faults.push(("volumes", format!("the `path` of `{}` is within another volume", inner.name)));
-        }
-        faults
-    }
-
-    /// What is wrong with the settings of its container, each with its key in a manifest.
-    #[must_use]
-    pub fn container_faults(&self) -> Vec<(&'static str, String)> {
-        let mut faults = self.container.faults();
-        if self.hostname.as_deref().is_some_and(|name| !crate::names::is_hostname(name)) {
-            faults.push((
-                "hostname",
-                "expected up to 63 letters, digits, `-`, `_` and `.`, such as \"broker\"".to_owned(),
-            ));
-        }
-        for alias in &self.aliases {
-            let fault = crate::aliases::fault(alias);
-            faults.extend(fault.map(|why| ("aliases", format!("`{}`: {why}", alias.escape_debug()))));
-        }
-        if let Some(stop_signal) = self.stop_signal.clone().filter(|_| self.image.is_none()) {
-            faults.extend(
-                ContainerSpec { stop_signal: Some(stop_signal), ..ContainerSpec::default() }.faults(),
-            );
-        }
-        if self.container.has_entrypoint_or_args() && !self.run.is_empty() {
-            faults.push((
-                "run",
-                "`run` is the whole command: leave it out, or `entrypoint` and `args`".to_owned(),
-            ));
-        }
-        let mut paths: BTreeSet<String> = self.volumes.iter().map(Volume::path_in_container).collect();
-        paths.extend(self.shared_volumes.iter().map(|shared| shared.volume().path_in_container()));
-        paths.extend(["/run/secrets", "/etc/resolv.conf"].map(String::from));
-        let fault = |key, path: &String| (key, format!("something else is at `{path}` in the container"));
-        let taken = self.container.tmpfs.iter().find(|path| !paths.insert((*path).clone()));
-        faults.extend(taken.map(|path| fault("tmpfs", path)));
-        paths.insert("/tmp".to_owned());
-        let taken = self.container.mounts.iter().find(|mount| !paths.insert(mount.path.clone()));
-        faults.extend(taken.map(|mount| fault("mount", &mount.path)));
-        faults
-    }
-
     /// COMPAT(3a0bc0ae): before `manifest = 2`, a read-only container has no range of user ids, ignores its image's
     /// `EXPOSE` and `HEALTHCHECK`, and gets empty volumes that any user may write.
     #[must_use]
@@ -536,102 +355,6 @@ impl ServiceSpec {
     #[must_use]
     pub fn program_disk_bytes(&self) -> Option<u64> {
         self.container.disk_bytes.filter(|_| self.image.is_none())
-    }
-
-    /// The manifest keys whose values would have no effect on this kind of service, each with the reason.
-    #[must_use]
-    pub fn ineffective_keys(&self) -> Vec<(&'static str, &'static str)> {
-        let is_job = self.schedule.is_some();
-        let job = "`schedule` makes it a job, which runs to its end and has no instances";
-        let all = [
-            (
-                "concurrency",
-                self.limits.concurrency.is_some_and(|limits| limits.auto)
-                    && (self.is_external() || !self.protocol.is_http()),
-                "`auto` needs the response times of an instance that speaks HTTP: set `soft` or `hard` instead",
-            ),
-            (
-                "protocol",
-                self.app_protocol.is_some() && (self.is_external() || self.protocol != Protocol::Tcp),
-                "commands are counted by the sidecar of an instance with a TCP port: write \"tcp\"",
-            ),
-            (
-                "host_selector",
-                self.host_selector.is_some() && (self.is_external() || self.site.is_some()),
-                "no host runs an external service or a static site",
-            ),
-            (
-                "network_identity",
-                self.network_identity && (self.is_external() || self.site.is_some()),
-                "no host runs an external service or a static site",
-            ),
-            (
-                "microvm",
-                self.microvm && !self.network_identity,
-                "it needs a program or an image with `network_identity`, which `manifest = 2` turns on",
-            ),
-            (
-                "hostname",
-                self.hostname.is_some() && !self.network_identity,
-                "it needs `network_identity`, which `manifest = 2` turns on",
-            ),
-            ("hostname", is_job && self.hostname.is_some(), job),
-            (
-                "aliases",
-                !self.aliases.is_empty() && (is_job || self.site.is_some()),
-                "other services can't call a cron job or a static site by name",
-            ),
-            (
-                "depends_on",
-                !self.depends_on.is_empty() && (is_job || self.site.is_some() || self.is_external()),
-                "a cron job, a static site or an external service has no instances that could wait",
-            ),
-            ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
-            (
-                "stop_signal",
-                self.stop_signal.is_some() && (self.is_external() || self.image.is_some()),
-                "this field is for a program that a host runs without an image",
-            ),
-            (
-                "env",
-                !self.mounted_secrets.is_empty() && self.image.is_none(),
-                "only a container has `/run/secrets`: write `as = \"file\"`",
-            ),
-            ("restart", is_job && !self.restart.is_always(), job),
-            (
-                "restart",
-                !is_job
-                    && !self.restart.is_always()
-                    && (self.protocol != Protocol::None || !self.ports.is_empty()),
-                "a service that listens is always restarted: set `port = false`",
-            ),
-            ("min_healthy_time", is_job && self.min_healthy_ms.is_some(), job),
-            (
-                "rejoin_time",
-                self.rejoin_ms.is_some() && (self.volumes.is_empty() || !self.network_identity),
-                "it needs a volume, and `network_identity`, which `manifest = 2` turns on",
-            ),
-            (
-                "rejoin_peers",
-                !self.rejoin_peers.is_empty() && self.rejoin_ms.is_none(),
-                "it needs `rejoin_time`",
-            ),
-            ("scale", is_job && !self.scaling.is_default(), job),
-            (
-                "release",
-                !self.protocol.is_http() && self.release.open_pages_ms.is_some(),
-                "`open_pages` is for services that speak HTTP",
-            ),
-            (
-                "release",
-                self.protocol == Protocol::None && !self.release.abort_if.is_empty(),
-                "`abort_if` judges requests, and this service gets none",
-            ),
-        ];
-        all.into_iter()
-            .filter(|(_, has_no_effect, _)| *has_no_effect)
-            .map(|(key, _, why)| (key, why))
-            .collect()
     }
 
     /// The lowest and the highest number of instances that scaling chooses in a region with these bounds. Where the
