@@ -84,7 +84,16 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     let seen =
         web(&format!("cd {}; find . -name '*.log' -o -name '*.pem' -o -name '*.redb'; ls", nodes.display()));
     assert_eq!(seen, "cdg1-host");
-    assert_eq!(web("ps ax -o comm= | grep -c -e atoll -e sleep || true"), "0");
+    // Only this platform's count: those of other tests give their services the same user ids.
+    let visible = web("ps ax -o pid=");
+    let is_visible = |pid: &u32| visible.split_whitespace().any(|own| own == pid.to_string());
+    let names =
+        platform.processes().into_iter().filter(is_visible).map(atoll_testkit::processes::command_line);
+    let names = Vec::from_iter(names);
+    assert!(
+        matches!(&names[..], [only] if only.starts_with("busybox httpd") || only.contains("/busybox httpd")),
+        "{names:?}"
+    );
     assert_eq!(
         web("unshare -U true 2>/dev/null && echo may; grep CapEff /proc/self/status | cut -f2"),
         "0".repeat(16)
