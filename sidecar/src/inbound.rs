@@ -296,9 +296,9 @@ impl Inbound {
     async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
-        let AuthorizedCall { source, payload: carried, mut port, other_number } =
+        let AuthorizedCall { source, address, payload: carried, mut port, other_number } =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
-        let from = source_address(&self.serving.borrow(), &source, carried, &head.headers);
+        let from = source_address(&self.serving.borrow(), &source, carried, address);
         match carried {
             PayloadKind::Probe => return boxed(|| self.probe(from, port)).await,
             PayloadKind::PortQuery { is_udp } => {
@@ -357,7 +357,7 @@ impl Inbound {
             Some(slot) => boxed(|| slot.hold(upload, sending)).await?,
             None => sending.await.map_err(|failure| match port {
                 // A closed port that nobody has promised says nothing about the instance's health.
-                InboundPort::Undeclared { .. } if !failure.sent => Failure::from(DenyCause::Port),
+                InboundPort::Undeclared { .. } if !failure.sent => Failure::from(DenyCause::ClosedPort),
                 _ => failure.into(),
             })?,
         };

@@ -195,7 +195,7 @@ fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Opti
             "`{name}` loses its network identity: its callers come from 127.0.0.1 again, which many servers trust, and its \
              hostname changes{paths}"
         )),
-        (false, true) if !old.volumes.is_empty() => Some(format!(
+        (false, true) if !old.volumes.is_empty() && new.hostname.is_none() => Some(format!(
             "`{name}` gets a network identity, and its hostname changes: a server that keeps its data under that name, as \
              RabbitMQ does, starts empty. To keep the former name, set `hostname`"
         )),
@@ -206,35 +206,52 @@ fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Opti
 /// Warns that callers know a service's ports from its previous revision until a release is promoted.
 fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
     let before = declared_ports(old);
-    let number = declared_ports(new).into_keys().find(|number| !before.contains_key(number));
-    let number = number.filter(|_| starts_release(service, new))?;
-    Some(format!(
-        "until the release of `{}` is promoted, calls to its new port {number} can be refused: change its callers in a \
-         later deploy, or deploy this change with the strategy `rolling`",
-        service.cluster.service
-    ))
+    let added = Vec::from_iter(declared_ports(new).into_keys().filter(|number| !before.contains_key(number)));
+    (!added.is_empty() && starts_release(service, new)).then(|| {
+        format!(
+            "until the release of `{}` is promoted, calls to its new {} can be refused: change its callers in a later \
+             deploy, or deploy this change with the strategy `rolling`",
+            service.cluster.service,
+            port_list(&added)
+        )
+    })
 }
 
 /// Warns that callers go by a service's new ports as soon as its deploy begins, while its previous instances still serve.
 fn changed_ports(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
     let (before, after) = (declared_ports(old), declared_ports(new));
-    let changed = before.iter().filter(|(number, port)| after.get(number) != Some(port));
-    let numbers = Vec::from_iter(changed.map(|(number, _)| number.to_string()));
-    let is_reused = |(number, (name, _)): (&u16, &(Option<&str>, bool))| {
-        after.get(number).is_some_and(|(other, _)| other != name)
+    let is_lost = |(number, (_, is_http)): &(&u16, &(Option<&str>, bool))| {
+        after.get(number).is_none_or(|(_, speaks_http)| speaks_http != is_http)
     };
-    let crossing = match before.iter().any(is_reused) {
-        true => ". Without a network identity on both sides, they can reach another of its ports",
-        false => "",
+    let is_reused = |(number, (name, _)): &(&u16, &(Option<&str>, bool))| {
+        after
+            .get(number)
+            .is_some_and(|(other, _)| other != name && before.values().any(|(own, _)| own == other))
+    };
+    let changed = before.iter().filter(|port| is_lost(port) || is_reused(port));
+    let numbers = Vec::from_iter(changed.map(|(number, _)| *number));
+    let crossing = match () {
+        () if new.fixed_port().is_none() && before.keys().any(|number| !after.contains_key(number)) => {
+            ". Without `port`, calls of other apps to any number reach its main port"
+        }
+        () if before.iter().any(|port| is_reused(&port)) => {
+            ". Without a network identity on both sides, they can reach another of its ports"
+        }
+        () => "",
     };
     (!numbers.is_empty()).then(|| {
         format!(
-            "`{}` changes the name or the protocol of port {}, or gives it up. Calls to it can fail from the start of the \
-             deploy, also if that fails{crossing}",
+            "`{}` gives up its {}, or changes what listens there. Such calls can fail from the start of the deploy, also \
+             if that fails{crossing}",
             service.cluster.service,
-            numbers.join(" and ")
+            port_list(&numbers)
         )
     })
+}
+
+fn port_list(numbers: &[u16]) -> String {
+    let noun = if numbers.len() == 1 { "port" } else { "ports" };
+    format!("{noun} {}", Vec::from_iter(numbers.iter().map(u16::to_string)).join(", "))
 }
 
 /// Each number at which a service is called, with its port's name and whether that speaks HTTP.

@@ -155,6 +155,8 @@ reasons! {
     SidecarReset = "sidecar-reset", 502, "connection_terminated", "The connection to the instance's sidecar was lost before it responded.";
     /// The instance's port does not accept connections.
     InstanceUnreachable = "instance-unreachable", 502, "connection_refused", "The instance does not accept connections.";
+    /// Nothing listens at the port that a service has called.
+    PortClosed = "port-closed", 502, "connection_refused", "The instance does not serve this port.";
     /// The TLS handshake with an endpoint outside of the platform has failed.
     EndpointTls = "endpoint-tls", 502, "tls_certificate_error", "The endpoint's certificate is not trusted or has another name, or it does not speak TLS.";
     /// The instance closed the connection before it answered.

@@ -9,6 +9,7 @@ use atoll_routing::path::normalize;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Uri, request};
 use std::fmt;
+use std::net::Ipv4Addr;
 
 /// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,8 +40,10 @@ pub(super) enum DenyCause {
     Cluster,
     /// The service does not speak what the request carries.
     Protocol,
-    /// The instance has no such port.
+    /// The instance lacks the port that a route or a listener names.
     Port,
+    /// The instance does not serve the port that a service has called.
+    ClosedPort,
     /// The policy does not allow the request.
     Policy(DenyReason),
 }
@@ -49,6 +52,7 @@ impl DenyCause {
     pub(super) fn reason(self) -> Reason {
         match self {
             Self::Policy(refused) => refused.reason(),
+            Self::ClosedPort => Reason::PortClosed,
             Self::Peer | Self::Caller | Self::Cluster | Self::Protocol | Self::Port => Reason::NotAuthorized,
         }
     }
@@ -61,7 +65,7 @@ impl fmt::Display for DenyCause {
             Self::Caller => f.write_str("the gateway does not name one caller"),
             Self::Cluster => f.write_str("it is for another service"),
             Self::Protocol => f.write_str("it is not what the service speaks (bytes, datagrams or HTTP)"),
-            Self::Port => f.write_str("the instance has no such port"),
+            Self::Port | Self::ClosedPort => f.write_str("the instance has no such port"),
             Self::Policy(refused) => refused.fmt(f),
         }
     }
@@ -70,6 +74,8 @@ impl fmt::Display for DenyCause {
 /// A request that may pass.
 pub(super) struct AuthorizedCall {
     pub(super) source: Source,
+    /// The address that a calling instance has announced.
+    pub(super) address: Option<Ipv4Addr>,
     pub(super) payload: PayloadKind,
     pub(super) port: InboundPort,
     /// The number that was called, if that is not the port's, or if no program runs whose ports would tell.
@@ -91,11 +97,12 @@ pub(super) fn authorize_request(
         return Err(DenyCause::Cluster);
     }
     let carried = PayloadKind::of(&head.method, &head.headers);
-    let number = called_number(&head.headers, &source, serving);
+    let announced = goes_by_number(&source, serving).then(|| address_and_number(&head.headers));
+    let (address, number) = announced.flatten().unwrap_or_default();
     let port = select_port(&head.headers, (carried, number), &source, serving)?;
     let other_number =
         number.filter(|number| serving.address.is_none() || serving.number_of(port) != Some(*number));
-    let call = |source| AuthorizedCall { source, payload: carried, port, other_number };
+    let call = |source| AuthorizedCall { source, address, payload: carried, port, other_number };
     let policy = serving.policy.as_ref();
     let normal = match &source {
         Source::Service(_) if policy.is_some_and(|policy| policy.looks_at_paths()) => {
@@ -123,7 +130,7 @@ pub(super) fn authorize_request(
 
 /// Checks that a caller may use the ports that the manifest does not declare.
 pub(super) fn authorize_undeclared(source: &Source, serving: &InboundConfig) -> Result<(), DenyCause> {
-    reaches_all_ports(source, serving).ok_or(DenyCause::Port)?;
+    reaches_all_ports(source, serving).ok_or(DenyCause::ClosedPort)?;
     authorize(serving.policy.as_ref(), source.caller(), Operation::Bytes).map(drop).map_err(DenyCause::Policy)
 }
 
@@ -157,13 +164,18 @@ fn select_port(
         });
     let Some(port) = by_number.or(by_name) else {
         let is_query = matches!(payload, PayloadKind::PortQuery { .. });
-        return is_query.then_some(InboundPort::Main).ok_or(DenyCause::Port);
+        let cause = if goes_by_number(source, serving) { DenyCause::ClosedPort } else { DenyCause::Port };
+        return is_query.then_some(InboundPort::Main).ok_or(cause);
     };
-    if payload.suits(serving.protocol_of(port)) {
+    let protocol = serving.protocol_of(port);
+    if payload.suits(protocol) {
         return Ok(port);
     }
-    // The app's own services may use any port as they like.
-    let number = serving.number_of(port).or(number).filter(|_| reaches_all && !payload.is_query());
+    // To another app, a port of TCP does not open that of UDP with the same number, or the reverse.
+    let keeps_transport = payload != PayloadKind::Datagrams && protocol != Protocol::Udp;
+    let may_adapt =
+        !payload.is_query() && (reaches_all || (keeps_transport && goes_by_number(source, serving)));
+    let number = serving.number_of(port).or(number).filter(|_| may_adapt);
     let number = number.ok_or(DenyCause::Protocol)?;
     Ok(InboundPort::OtherProtocol { number, is_http: payload == PayloadKind::Http })
 }
@@ -174,11 +186,16 @@ fn reaches_all_ports(source: &Source, serving: &InboundConfig) -> bool {
         && matches!(source, Source::Service(caller) if caller.app == serving.cluster.app)
 }
 
-/// The number at which a service has called a declared port.
-fn called_number(fields: &HeaderMap, source: &Source, serving: &InboundConfig) -> Option<u16> {
-    let applies = serving.own_address.is_some() && *source != Source::Public;
-    let value = applies.then(|| fields.get(headers::CALLER_ADDRESS))??;
-    value.to_str().ok()?.split_once(' ')?.1.parse().ok()
+/// Whether a service calls an instance with a network identity, whose ports have the numbers that its manifest says.
+fn goes_by_number(source: &Source, serving: &InboundConfig) -> bool {
+    serving.own_address.is_some() && *source != Source::Public
+}
+
+/// Reads [`headers::CALLER_ADDRESS`]: the caller's address, and the number at which it has called a declared port.
+fn address_and_number(fields: &HeaderMap) -> Option<(Option<Ipv4Addr>, Option<u16>)> {
+    let text = fields.get(headers::CALLER_ADDRESS)?.to_str().ok()?;
+    let (address, number) = text.split_once(' ').unwrap_or((text, ""));
+    Some((address.parse().ok(), number.parse().ok()))
 }
 
 /// What a request carries.

@@ -5,9 +5,7 @@ use crate::state::{InboundConfig, InboundPort};
 use atoll_process::network::inbound::{ANONYMOUS_ADDRESS, INGRESS_ADDRESS};
 use atoll_proxy::ProxyMetrics;
 use atoll_proxy::forward::backend::{Backend, BackendConfig};
-use atoll_proxy::http::headers;
 use atoll_routing::instance_address::is_instance_address;
-use http::HeaderMap;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -69,7 +67,7 @@ pub(super) fn source_address(
     serving: &InboundConfig,
     source: &Source,
     payload: PayloadKind,
-    fields: &HeaderMap,
+    announced: Option<Ipv4Addr>,
 ) -> Ipv4Addr {
     match (serving.own_address, source, payload) {
         (None, Source::Public, PayloadKind::Bytes | PayloadKind::Datagrams) => PUBLIC_LOOPBACK,
@@ -77,10 +75,7 @@ pub(super) fn source_address(
         (Some(_), Source::Public, PayloadKind::Http) => INGRESS_ADDRESS,
         (Some(_), Source::Public, _) => ANONYMOUS_ADDRESS,
         (Some(_), Source::Service(_), _) => {
-            let address = fields
-                .get(headers::CALLER_ADDRESS)
-                .and_then(|value| value.to_str().ok()?.split(' ').next()?.parse().ok());
-            address.filter(|address| is_instance_address(*address)).unwrap_or(ANONYMOUS_ADDRESS)
+            announced.filter(|address| is_instance_address(*address)).unwrap_or(ANONYMOUS_ADDRESS)
         }
     }
 }

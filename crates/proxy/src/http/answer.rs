@@ -40,7 +40,12 @@ pub fn error_page(hop: Hop, reason: Reason, request: &HeaderMap, request_id: &st
 pub fn internal(hop: Hop, reason: Reason, sent: bool) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status_of(reason);
-    let known = if reason == Reason::EndpointTls { Reason::InstanceUnreachable } else { reason };
+    // Hops of earlier versions don't know these.
+    let known = match reason {
+        Reason::EndpointTls => Reason::InstanceUnreachable,
+        Reason::PortClosed => Reason::NotAuthorized,
+        _ => reason,
+    };
     if known != reason {
         response.headers_mut().insert(headers::CAUSE, HeaderValue::from_static(reason.code()));
     }

@@ -252,20 +252,25 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         ("raw", "127.0.0.1:8002", "port = 8002\nprotocol = 'tcp'"),
         ("pages", "::1:6001 :6002", "port = 6001"),
     ];
-    deploy(&platform, "shop", &services, "[[allow]]\nto = 'db'\nfrom = ['caller', 'globex/crm/caller']");
+    let rule = |name| format!("[[allow]]\nto = '{name}'\nfrom = ['caller', 'globex/crm/caller']\n");
+    let rules = ["db", "api", "raw"].map(rule).concat();
+    deploy(&platform, "shop", &services, &rules);
     deploy(&platform, "crm", &services[..1], "");
     let file = platform.scratch("shop").join("atoll.toml");
     // The new instances never become healthy, so the old ones stay in service.
+    let sleep = r#""-c", "import time; time.sleep(600)", ""#;
     let changes = [
-        ("::1:7001", ":1"),
-        ("\":7002", "\":2"),
-        ("127.0.0.1:800", ":900"),
-        ("\":6002", "\":3"),
-        ("port = 6001", "port = 6002"),
-        ("port = 7001", "port = 7002"),
+        (r#""server.py", "::1:"#, sleep),
+        (r#""server.py", "127."#, sleep),
+        ("\nport = 8", "\ncheck = [{ kind = 'tcp', grace = '10m' }]\nport = 8"),
+        ("port = 6001", "check = [{ kind = 'tcp', grace = '10m' }]\nport = 6002"),
+        ("port = 7001", "check = [{ kind = 'tcp', grace = '10m' }]\nport = 7002"),
         ("admin = 7002", "admin = 7001"),
         ("8001\nprotocol = 'http'", "8001\nprotocol = 'tcp'"),
-        ("8002\nprotocol = 'tcp'", "8002\nprotocol = 'http'"),
+        (
+            "8002\nprotocol = 'tcp'",
+            "8002\nprotocol = 'http'\nports.metrics = { port = 8003, protocol = 'http' }",
+        ),
     ];
     let next = changes.iter().fold(fs::read_to_string(&file).unwrap(), |text, (old, new)| {
         assert!(text.contains(old), "{old}");
@@ -273,10 +278,7 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
     });
     fs::write(&file, next).unwrap();
     let begun = platform.atoll().run(&["deploy", "--no-wait", "-f", file.to_str().unwrap()]).expect_code(0);
-    assert!(
-        begun.stderr.contains("`api` changes the name or the protocol of port 80 and 8001,"),
-        "{begun:?}"
-    );
+    assert!(begun.stderr.contains("`api` gives up its ports 80, 8001, or changes"), "{begun:?}");
     let call = |call| evaluate(&platform, "shop/caller", call);
     wait_until("callers know the new protocols", SOON, || {
         call("tcp('api', 80) == tcp('pages', 6001) == 'refused' != tcp('raw', 80)") == "True"
@@ -292,8 +294,20 @@ fn an_old_instance_serves_its_numbers_whatever_their_next_names_and_protocols() 
         let response = call(expression);
         assert!(response.starts_with(start), "{expression}: {response}");
     }
-    let of_other_app = evaluate(&platform, "crm/caller", "tcp('db.shop.internal', 7001)");
-    assert!(of_other_app.starts_with("64:"), "{of_other_app}");
+    let of_other_app = |expression| evaluate(&platform, "crm/caller", expression);
+    wait_until("the other app knows the new protocols", SOON, || {
+        of_other_app("tcp('api.shop.internal', 80) == 'refused' != tcp('raw.shop.internal', 80)") == "True"
+    });
+    for (expression, start) in [
+        ("tcp('db.shop.internal', 7001)", "64:"),
+        ("tcp('api.shop.internal', 8001)", "24"),
+        ("tcp('raw.shop.internal', 8002)", "24"),
+    ] {
+        let response = of_other_app(expression);
+        assert!(response.starts_with(start), "{expression}: {response}");
+    }
+    let response = call("tcp('raw', 8003)");
+    assert!(response.contains("port-closed"), "{response}");
 }
 
 #[test]
