@@ -10,7 +10,7 @@ mod trimming;
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure, remove_files};
+use super::writable::{WritableFolder, measure};
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -93,8 +93,8 @@ impl Retention {
         if self.file(&id, "json").exists() {
             return Vec::new();
         }
-        let space = private_dir(&self.folder).and_then(|()| DiskSpace::of(&self.folder));
-        let (others, mut losses) = trimming::trim(request, space.ok());
+        let _fails_again_when_written = private_dir(&self.folder).is_err();
+        let (others, mut losses) = trimming::trim(request, &self.folder);
         let (mut paths, mut total, mut seen) = (Vec::<String>::new(), 0, BTreeSet::new());
         for path in request.claimed_paths.iter().chain(&request.data_paths) {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
@@ -122,19 +122,10 @@ impl Retention {
         if self.check_room_in(SMALL_BYTES_MAX, 8).is_err() {
             let _absent = fs::remove_file(self.folder.join(BALLAST_FILE));
         }
-        // Each failure gives up a part, which makes room: the other files, and then the paths from the last.
         paths.sort_by_key(|path| (!request.claimed_paths.contains(path), path.ends_with('/')));
-        while let Err(cause) = self.write(&id, request, (paths.clone(), &others), &losses) {
+        while let Err(error) = self.write(&id, request, (paths.clone(), &others), &losses) {
             let _absent = fs::remove_file(self.file(&id, "tar"));
-            if !others.is_empty() {
-                let files = BTreeSet::from_iter(std::mem::take(&mut others));
-                remove_files(&request.folders, |file| files.contains(file));
-                losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
-            } else if let Some(path) = paths.pop() {
-                let is_kept = |file: &Path| paths.iter().any(|kept| file.starts_with(kept));
-                remove_files(&request.folders, |file| file.starts_with(&path) && !is_kept(file));
-                losses.push(trimming::loss(&path, &paths, cause));
-            } else {
+            if !trimming::give_up(request, error, (&mut paths, &mut others), &mut losses) {
                 break;
             }
         }
@@ -182,7 +173,7 @@ impl Retention {
         request: &RetentionRequest,
         (paths, others): (Vec<String>, &[&Path]),
         losses: &[String],
-    ) -> io::Result<()> {
+    ) -> Result<(), archive::PackError> {
         let file = File::create(self.file(id, "tar"))?;
         archive::pack(
             &request.folders,
@@ -271,6 +262,20 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
+    fn request(root: &Path) -> RetentionRequest {
+        RetentionRequest {
+            cluster: "acme/shop/web".parse().unwrap(),
+            instance: InstanceId::from_parts(1, 1),
+            started_ms: unix_ms(),
+            folders: vec![WritableFolder { source: root.join("files"), target: PathBuf::new() }],
+            temporary: root.join("tmp"),
+            claimed_paths: Vec::new(),
+            data_paths: ["a.db", "uploads/", "large.db"].map(str::to_owned).into(),
+            other_files: vec!["notes.txt".to_owned()],
+            is_eviction: true,
+        }
+    }
+
     #[test]
     fn what_has_filled_the_disk_goes_before_the_data_is_copied() {
         let root = tempfile::tempdir().unwrap();
@@ -289,17 +294,7 @@ mod tests {
             File::create(path).unwrap().set_len(bytes).unwrap();
         }
         let retention = Retention::new(root.path(), &Metrics::default());
-        let notes = retention.retain(&RetentionRequest {
-            cluster: "acme/shop/web".parse().unwrap(),
-            instance: InstanceId::from_parts(1, 1),
-            started_ms: unix_ms(),
-            folders: vec![WritableFolder { source: root.path().join("files"), target: PathBuf::new() }],
-            temporary: root.path().join("tmp"),
-            claimed_paths: Vec::new(),
-            data_paths: ["a.db", "uploads/", "large.db"].map(str::to_owned).into(),
-            other_files: vec!["notes.txt".to_owned()],
-            is_eviction: true,
-        });
+        let notes = retention.retain(&request(root.path()));
         let exists = files.map(|(name, _)| root.path().join(name).exists());
         assert_eq!(exists, [true, true, true, false, false, false, false]);
         assert_eq!(retention.list()[0].losses, notes[..2]);
@@ -309,5 +304,21 @@ mod tests {
             notes.len() == 3 && notes.iter().zip(starts).all(|(note, start)| note.starts_with(start)),
             "{notes:?}"
         );
+    }
+
+    #[test]
+    fn a_failed_archive_loses_the_unreadable_path_or_else_the_least_valuable() {
+        let root = tempfile::tempdir().unwrap();
+        let request = request(root.path());
+        let mut paths = ["a.db", "b.db", "uploads/"].map(str::to_owned).to_vec();
+        let (mut others, mut losses) = (vec![Path::new("notes.txt")], Vec::new());
+        let mut fail = |path: Option<&str>| {
+            let error = archive::PackError { path: path.map(PathBuf::from), cause: io::Error::other("") };
+            trimming::give_up(&request, error, (&mut paths, &mut others), &mut losses);
+            (paths.join(" "), others.len())
+        };
+        assert_eq!(fail(Some("a.db")), ("b.db uploads/".to_owned(), 1));
+        assert_eq!(fail(None), ("b.db uploads/".to_owned(), 0));
+        assert_eq!(fail(None), ("b.db".to_owned(), 0));
     }
 }

@@ -81,20 +81,17 @@ pub(crate) fn measure(folders: &[WritableFolder], path: &Path) -> io::Result<Usa
     Ok(usage)
 }
 
-/// Removes the regular files that are chosen, and returns the space that they had. What it can't reach stays.
-pub(crate) fn remove_files(folders: &[WritableFolder], is_chosen: impl Fn(&Path) -> bool) -> u64 {
-    let mut bytes = 0;
+/// Removes the regular files that are chosen. What it can't reach stays.
+pub(crate) fn remove_files(folders: &[WritableFolder], is_chosen: impl Fn(&Path) -> bool) {
     let mut remove = |entry: &Entry<'_>| {
-        let is_removed = entry.file_type() == FileType::RegularFile
-            && is_chosen(entry.path)
-            && unlinkat(entry.parent, entry.name, AtFlags::empty()).is_ok();
-        bytes += if is_removed { entry.allocated_bytes() } else { 0 };
+        if entry.file_type() == FileType::RegularFile && is_chosen(entry.path) {
+            let _stays = unlinkat(entry.parent, entry.name, AtFlags::empty()).is_err();
+        }
         Ok(())
     };
     for folder in folders.chunks(1) {
         let _is_partial = walk(folder, &folder[0].target, &mut remove).is_err();
     }
-    bytes
 }
 
 fn unix_ms(time: StatxTimestamp) -> u64 {

@@ -6,19 +6,36 @@ use atoll_bundle::remove_tree;
 use rustix::fs::{FileType, fgetxattr, syncfs};
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use tar::{Archive, Builder, EntryType, Header};
 
 /// Marks a file of an overlay whose content is still the image's, and not in this layer.
 const METADATA_ONLY: &str = "trusted.overlay.metacopy";
 
+/// Why an archive was not written.
+#[derive(Debug)]
+pub(super) struct PackError {
+    /// The path that can't be read, unless the disk is full.
+    pub path: Option<PathBuf>,
+    pub cause: io::Error,
+}
+
+impl From<io::Error> for PackError {
+    fn from(cause: io::Error) -> Self {
+        Self { path: None, cause }
+    }
+}
+
 /// Entries have their owners and paths as the program sees them, without a leading slash.
-pub(super) fn pack(folders: &[WritableFolder], paths: &[&Path], file: &File) -> io::Result<()> {
+pub(super) fn pack(folders: &[WritableFolder], paths: &[&Path], file: &File) -> Result<(), PackError> {
     let mut builder = Builder::new(BufWriter::new(file));
     for path in paths {
-        walk(folders, path, &mut |entry| append(&mut builder, entry))?;
+        walk(folders, path, &mut |entry| append(&mut builder, entry)).map_err(|cause| PackError {
+            path: (cause.kind() != io::ErrorKind::StorageFull).then(|| path.to_path_buf()),
+            cause,
+        })?;
     }
-    builder.into_inner()?.flush()
+    Ok(builder.into_inner()?.flush()?)
 }
 
 fn append(builder: &mut Builder<impl Write>, entry: &Entry<'_>) -> io::Result<()> {

@@ -2,6 +2,7 @@
 //! disk. All functions block.
 
 use super::RetentionRequest;
+use super::archive::PackError;
 use super::selection::{Candidate, Room, UNCLAIMED_BYTES_MAX, select};
 use crate::disk::DiskSpace;
 use crate::disk::ephemeral_data::with_journals;
@@ -10,23 +11,31 @@ use atoll_model::size::format_size;
 use rustix::fs::FileType;
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Leaves as much of the data as there is room for. Returns the other files that fit, and a line for each loss.
-pub(super) fn trim(request: &RetentionRequest, space: Option<DiskSpace>) -> (Vec<Candidate>, Vec<String>) {
+/// Leaves as much of the data as `destination` has room for. Returns the other files that fit, and a line for each loss.
+pub(super) fn trim(request: &RetentionRequest, destination: &Path) -> (Vec<Candidate>, Vec<String>) {
     let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
-    let (files, folder_bytes) = candidates(request, &claimed);
-    let free_bytes = |space: DiskSpace| i128::from(space.free_bytes) - i128::from(space.reserve_bytes());
-    let sizes = claimed.iter().filter_map(|path| measure(&request.folders, path).ok());
-    let claimed_bytes = sizes.fold(0, |sum: u64, usage| sum.saturating_add(usage.bytes));
-    let mut room = Room { free_bytes: space.map_or(0, free_bytes), claimed_bytes, folder_bytes };
-    if request.is_eviction || room.free_bytes < UNCLAIMED_BYTES_MAX.into() {
+    let (mut files, folder_bytes) = candidates(request, &claimed);
+    let beyond_reserve = |space: DiskSpace| i128::from(space.free_bytes) - i128::from(space.reserve_bytes());
+    let free_bytes = || DiskSpace::of(destination).map_or(0, beyond_reserve);
+    if request.is_eviction || free_bytes() < UNCLAIMED_BYTES_MAX.into() {
         let data = request.data_paths.iter().chain(&request.other_files).map(Path::new);
         let kept = BTreeSet::from_iter(data.chain(claimed.iter().copied()));
-        let temporary = [WritableFolder { source: request.temporary.clone(), target: PathBuf::new() }];
-        room.free_bytes += i128::from(remove_files(&request.folders, |path| !is_below(path, &kept)));
-        room.free_bytes += i128::from(remove_files(&temporary, |_| true));
+        remove_files(&request.folders, |path| !is_below(path, &kept));
+        remove_files(&[WritableFolder { source: request.temporary.clone(), target: PathBuf::new() }], |_| {
+            true
+        });
     }
+    // A file that is removed from an instance's disk image gives the host no room.
+    let device = |folder: &Path| folder.metadata().ok().map(|facts| facts.dev());
+    if request.folders.iter().any(|folder| device(&folder.source) != device(destination)) {
+        files.iter_mut().for_each(|file| file.allocated_bytes = 0);
+    }
+    let sizes = claimed.iter().filter_map(|path| measure(&request.folders, path).ok());
+    let claimed_bytes = sizes.fold(0, |sum: u64, usage| sum.saturating_add(usage.bytes));
+    let room = Room { free_bytes: free_bytes(), claimed_bytes, folder_bytes };
     let (mut kept, lost) = select(files, room);
     let removed = BTreeSet::from_iter(lost.iter().map(|file| file.path.as_path()));
     if !removed.is_empty() {
@@ -35,6 +44,29 @@ pub(super) fn trim(request: &RetentionRequest, space: Option<DiskSpace>) -> (Vec
     let losses = describe_losses(&request.data_paths, &kept, &lost);
     kept.retain(|file| file.group.is_none());
     (kept, losses)
+}
+
+/// Takes a part out of an archive that has failed: the path that is to blame, or else the least valuable, whose removal
+/// makes room. Returns false if nothing is left.
+pub(super) fn give_up(
+    request: &RetentionRequest,
+    PackError { path: culprit, cause }: PackError,
+    (paths, others): (&mut Vec<String>, &mut Vec<&Path>),
+    losses: &mut Vec<String>,
+) -> bool {
+    let blamed = culprit.and_then(|culprit| paths.iter().position(|path| Path::new(path) == culprit));
+    if blamed.is_none() && !others.is_empty() {
+        let files = BTreeSet::from_iter(std::mem::take(others));
+        remove_files(&request.folders, |file| files.contains(file));
+        losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
+        return true;
+    }
+    let Some(index) = blamed.or_else(|| paths.len().checked_sub(1)) else { return false };
+    let path = paths.remove(index);
+    let is_kept = |file: &Path| paths.iter().any(|kept| file.starts_with(kept));
+    remove_files(&request.folders, |file| file.starts_with(&path) && !is_kept(file));
+    losses.push(loss(&path, paths, cause));
+    true
 }
 
 fn is_below(path: &Path, paths: &BTreeSet<&Path>) -> bool {
