@@ -86,7 +86,7 @@ pub enum ListError {
     /// A path is listed twice.
     #[error("`{}` is listed twice", shown(.0))]
     Twice(String),
-    /// Two names differ only in case, and some file systems treat them as one.
+    /// A link and another name differ only in case. Where a file system treats them as one, links could leave the bundle.
     #[error("`{}` and `{}` differ only in upper and lower case: rename one of them", shown(.0), shown(.1))]
     Case(String, String),
     /// An entry lies below another entry, which can't have content.
@@ -267,6 +267,7 @@ fn check_names(entries: &[Entry], tree: &Tree<'_>) -> Result<(), ListError> {
     if let Some(pair) = entries.windows(2).find(|pair| pair[0].path() == pair[1].path()) {
         return Err(ListError::Twice(pair[0].path().to_owned()));
     }
+    let is_link = |path| matches!(tree.entry(path), Some(Entry::Link { .. }));
     let mut folded: HashMap<String, &str> = HashMap::new();
     let mut before = "";
     for path in entries.iter().map(Entry::path) {
@@ -279,7 +280,7 @@ fn check_names(entries: &[Entry], tree: &Tree<'_>) -> Result<(), ListError> {
         }
         for name in folders().chain([path]) {
             let other = *folded.entry(name.to_lowercase()).or_insert(name);
-            if other != name {
+            if other != name && [other, name].into_iter().any(is_link) {
                 return Err(ListError::Case(other.to_owned(), name.to_owned()));
             }
         }

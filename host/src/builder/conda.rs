@@ -229,7 +229,7 @@ impl Drop for Conda<'_> {
     }
 }
 
-/// Ncurses describes thousands of terminals, some with names that differ only in case, which no bundle can have.
+/// Ncurses describes thousands of terminals, some by links whose names differ only in case, which no bundle can have.
 fn remove_rare_terminals(terminfo: &Path) -> io::Result<()> {
     for group in fs::read_dir(terminfo).into_iter().flatten() {
         for entry in fs::read_dir(group?.path())? {

@@ -31,7 +31,8 @@ fn the_digest_is_of_what_is_in_it() {
 fn names_that_collide_are_refused() {
     assert_eq!(refusal(vec![]), ListError::Empty);
     assert_eq!(refusal(vec![file("a"), file("a")]), ListError::Twice("a".into()));
-    assert!(matches!(refusal(vec![file("Bin/a"), file("bin/b")]), ListError::Case(..)));
+    assert!(matches!(refusal(vec![link("Bin", "bin/b"), file("bin/b")]), ListError::Case(..)));
+    assert!(List::new(vec![file("Api/Client"), file("api/client")]).is_ok());
     assert!(matches!(refusal(vec![file("a"), file("a/b")]), ListError::Below { .. }));
     assert!(matches!(refusal(vec![link("a", "b"), file("a/x"), file("b/y")]), ListError::Below { .. }));
     let folder = Entry::Folder { path: "a".into() };
