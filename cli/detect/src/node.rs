@@ -23,6 +23,7 @@ const MAIN_FILES: &[&str] = &[
     "src/server.js",
     "src/app.js",
 ];
+const ADAPTERS: &str = "@sveltejs/adapter-";
 /// The adapter of a new SvelteKit project. From 3.3, it installs the one for Node if `GCP_BUILDPACKS` is set.
 const ADAPTER_AUTO: &str = "@sveltejs/adapter-auto";
 const ADAPTER_CHECK: &str = "test -f build/index.js || { echo 'SvelteKit has built no server: use @sveltejs/adapter-node' >&2; exit 1; }";
@@ -82,7 +83,7 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     }
     let framework = SERVERS
         .iter()
-        .find(|(name, ..)| package.uses(name) && (*name != ADAPTER_AUTO || has_adapter_auto(folder)));
+        .find(|(name, ..)| package.uses(name) && (!name.starts_with(ADAPTERS) || has_adapter(folder, name)));
     let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
     let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
     let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
@@ -110,16 +111,17 @@ pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
     });
     program.port = port::of_command(&program.run).or_else(|| port::of_source(&code?));
     let mut program = with_services(folder, &package, program);
-    if has_adapter_auto(folder) {
+    if has_adapter(folder, ADAPTER_AUTO) {
         program.build_mut().args.insert("GCP_BUILDPACKS".to_owned(), "true".to_owned());
         program = program.build_step(&package.in_folder(&format!("{{ {ADAPTER_CHECK}; }}")));
     }
     Some(program)
 }
 
-/// Projects keep the package after they have chosen another adapter, so only their configuration tells.
-fn has_adapter_auto(folder: &Folder<'_>) -> bool {
-    ["svelte", "vite"].iter().any(|tool| config(folder, tool).is_some_and(|code| code.contains(ADAPTER_AUTO)))
+/// Projects keep the package of an adapter after they have chosen another, so only their configuration tells.
+fn has_adapter(folder: &Folder<'_>, name: &str) -> bool {
+    let code = String::from_iter(["svelte", "vite"].iter().filter_map(|tool| config(folder, tool)));
+    code.contains(name) || (name != ADAPTER_AUTO && !code.contains(ADAPTERS))
 }
 
 fn is_single_page_router(folder: &Folder<'_>) -> bool {
@@ -138,7 +140,7 @@ pub(crate) fn lacks_adapter(folder: &Folder<'_>) -> bool {
         package.uses("@sveltejs/kit")
             && !package.uses("@sveltejs/adapter-node")
             && !package.uses("@sveltejs/adapter-static")
-            && !has_adapter_auto(folder)
+            && !has_adapter(folder, ADAPTER_AUTO)
     })
 }
 
@@ -225,6 +227,13 @@ mod tests {
             ),
             (
                 &[svelte, ("svelte.config.js", "import adapter from '@sveltejs/adapter-static'")],
+                &["static = \"build\""],
+            ),
+            (
+                &[
+                    ("package.json", &svelte.1.replace("adapter-auto", "adapter-node")),
+                    ("svelte.config.js", "import adapter from '@sveltejs/adapter-static'"),
+                ],
                 &["static = \"build\""],
             ),
             (

@@ -181,8 +181,12 @@ fn is_own_program(folder: &Folder<'_>, name: &str) -> bool {
 fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     let names = folder.names();
     let others = names.iter().filter(|name| name.ends_with(".py") && !name.contains("test")).cloned();
-    let of_packages =
-        names.iter().flat_map(|name| ["main", "app", "__init__"].map(|file| format!("{name}/{file}.py")));
+    let of_src = folder.below("src").names().into_iter().map(|name| format!("src/{name}"));
+    let of_packages = names
+        .iter()
+        .cloned()
+        .chain(of_src)
+        .flat_map(|name| ["main", "app", "__init__"].map(|file| format!("{name}/{file}.py")));
     let of_packages = of_packages.filter(|path| !path.starts_with("test") && folder.has(path));
     let paths = owned(FILES).into_iter().chain(others.chain(of_packages).take(MODULES_MAX));
     let modules: Vec<Module> =
@@ -202,13 +206,8 @@ fn program(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
     let launchers = LAUNCHERS.iter().filter_map(|path| modules.iter().find(|module| module.path == *path));
     let entry =
         launchers.filter(|_| module.path.contains('/')).find(|one| one.imports(name)).unwrap_or(module);
-    let search_path = entry.folder_with_imports(folder);
-    // There, `app/app.py` hides its own folder.
-    let hiding = search_path.and_then(|above| {
-        entry.path.strip_prefix(above)?.strip_prefix('/').filter(|file| *file == format!("{above}.py"))
-    });
-    let hiding = hiding.map(|file| Module { path: file.to_owned(), code: entry.code.clone() });
-    let entry = hiding.as_ref().filter(|_| framework != Framework::Streamlit).unwrap_or(entry);
+    let (search_path, path) = entry.import_path(folder, framework);
+    let entry = &Module { path: path.to_owned(), code: entry.code.clone() };
     let mut program = server(framework, entry, name, packages);
     if let Some(above) = search_path {
         program = program.variable("PYTHONPATH", above);
@@ -338,6 +337,22 @@ impl Module {
             && !self.code.lines().any(|line| !line.starts_with([' ', '\t', '#']) && line.contains(".run("))
     }
 
+    /// The folder for `PYTHONPATH`, and the path by which it is then imported.
+    fn import_path(&self, root: &Folder<'_>, framework: Framework) -> (Option<&str>, &str) {
+        // Streamlit runs a file.
+        let is_imported = framework != Framework::Streamlit;
+        let in_src = self.path.strip_prefix("src/").filter(|path| path.contains('/') && is_imported);
+        if let Some(path) = in_src.filter(|_| !root.sources().contain("from src.")) {
+            return (Some("src"), path);
+        }
+        let above = self.folder_with_imports(root);
+        // There, `app/app.py` hides its own folder.
+        let hiding = self.path.split_once('/').filter(|(name, file)| {
+            is_imported && above == Some(*name) && file.strip_suffix(".py") == Some(*name)
+        });
+        (above, hiding.map_or(&self.path, |(_, file)| file))
+    }
+
     /// Its folder, if it imports its neighbours there by their bare names, as a script does.
     fn folder_with_imports(&self, root: &Folder<'_>) -> Option<&str> {
         let (above, _) = self.path.rsplit_once('/')?;
@@ -447,6 +462,7 @@ mod tests {
                 &[("app/app.py", "import db\napp = Flask(a)"), ("app/db.py", "")],
                 &["\"app:app\"", "PYTHONPATH = \"app\""],
             ),
+            (&[("src/shop/main.py", "app = FastAPI()")], &["\"shop.main:app\"", "PYTHONPATH = \"src\""]),
             (&[("src/app.py", "import db\napp = Flask(a)"), ("src/db.py", "")], &["PYTHONPATH = \"src\""]),
             (
                 &[FLASK, ("requirements.txt", "Flask-SQLAlchemy\npsycopg")],

@@ -1,6 +1,7 @@
 //! Finds the SQL files that create the tables of an app without migrations.
 
 use crate::folder::{Folder, Repository};
+use crate::sources::Sources;
 use std::path::Path;
 
 const SKIPPED: &[&str] =
@@ -46,7 +47,8 @@ impl Schema {
         }
         files.iter().any(|(_, text)| creates_tables(text)).then_some(())?;
         let sources = root.sources();
-        let sql = files.iter().map(|(_, text)| terminated(text)).collect();
+        let mut sql: String = files.iter().map(|(_, text)| terminated(text)).collect();
+        sql.extend(session_table(sources, &sql));
         let schema = Self { paths: files.into_iter().map(|(path, _)| path).collect(), sql };
         (!MODEL_SYNCS.iter().any(|call| sources.contain(call))).then_some(schema)
     }
@@ -56,6 +58,20 @@ impl Schema {
     pub fn has_accounts(&self) -> bool {
         crate::setup_script::has_accounts(&self.sql)
     }
+}
+
+/// The statement for the table that connect-pg-simple expects, unless the app creates that itself.
+fn session_table(sources: &Sources, sql: &str) -> Option<String> {
+    let is_created = sources.contain("createTableIfMissing")
+        || sql.split(|char: char| !char.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("sid"));
+    let mut named = sources.files().filter(|(_, code)| code.contains("connect-pg-simple"));
+    let (_, code) = named.next().filter(|_| !is_created)?;
+    let name = code.split_once("tableName").and_then(|(_, rest)| rest.split(['"', '\'']).nth(1));
+    let name = name.filter(|name| name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_'));
+    Some(format!(
+        "CREATE TABLE IF NOT EXISTS \"{}\" (sid varchar PRIMARY KEY, sess json NOT NULL, expire timestamp(6) NOT NULL);\n",
+        name.unwrap_or("session")
+    ))
 }
 
 /// The path that a Compose file mounts for the first start of a database's official image.
@@ -128,6 +144,11 @@ mod tests {
         ] {
             assert_eq!(paths(files), None, "{files:?}");
         }
+        let sql = |code| {
+            Schema::detect(&Files(&[schema, ("app.js", code)])).map(|schema| schema.sql).unwrap_or_default()
+        };
+        assert!(sql("require('connect-pg-simple')({ tableName: 'visits' })").contains("\"visits\" (sid"));
+        assert!(!sql("require('connect-pg-simple')({ createTableIfMissing: true })").contains("sid"));
         let compose = ("compose.yaml", "      - './init/:/docker-entrypoint-initdb.d:ro'");
         let seed = ("init/2.sql", "INSERT INTO users VALUES ('a'); -- admin");
         let found = Schema::detect(&Files(&[compose, schema, seed, ("init/1.sql", table)]));

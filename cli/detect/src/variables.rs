@@ -25,6 +25,10 @@ const URL_NAMES: &[&str] = &[
 ];
 /// Variables by which apps tell production from development, which is usually their default.
 const MODE_NAMES: &[&str] = &["APP_ENV", "ENV", "ENVIRONMENT"];
+/// Variables from which servers take their port in place of `PORT`.
+const PORT_NAMES: &[&str] =
+    &["APP_PORT", "SERVER_PORT", "HTTP_PORT", "EXPRESS_PORT", "NODE_PORT", "API_PORT"];
+const USUAL_PORT: u16 = 8080;
 /// The variables that `atoll add` sets.
 const DATABASE_NAMES: &[&str] = &["DATABASE_URL", "REDIS_URL"];
 /// The length of the keys of Heroku's generator `secret`.
@@ -48,11 +52,18 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
             || (has_database && DATABASE_NAMES.contains(&name.as_str())))
     });
     let sources = folder.sources();
+    let names = sources.variables();
     if ["'production'", "\"production\""].iter().any(|word| sources.contain(word)) {
-        for name in sources.variables().into_iter().filter(|name| MODE_NAMES.contains(&name.as_str())) {
+        for name in names.iter().filter(|name| MODE_NAMES.contains(&name.as_str())).cloned() {
             program.required_variables.retain(|required| required.name != name);
             program.env.entry(name).or_insert_with(|| "production".to_owned());
         }
+    }
+    let reads_port = names.contains("PORT") || program.run.iter().any(|word| word.contains("PORT"));
+    if let Some(name) = PORT_NAMES.iter().find(|name| names.contains(**name)).filter(|_| !reads_port) {
+        let port = *program.port.get_or_insert(USUAL_PORT);
+        program.env.entry((*name).to_owned()).or_insert_with(|| port.to_string());
+        program.required_variables.retain(|required| required.name != *name);
     }
     for (source, declarations) in declarations::read(folder) {
         let mut optional = Vec::new();
@@ -84,7 +95,7 @@ pub(crate) fn add(folder: &Folder<'_>, program: &mut Program) {
         program.notes.extend(optional_note(source, &optional));
     }
     // Otherwise the app signs with the default in its public source, or fails at the first login.
-    let keys = sources.variables().into_iter().filter(|name| is_own_key(name));
+    let keys = names.into_iter().filter(|name| is_own_key(name));
     for name in keys.filter(|name| !program.env.contains_key(name) && secret_of_variable(name).is_ok()) {
         program.secrets.entry(name).or_insert(KEY_LENGTH);
     }
@@ -174,6 +185,15 @@ mod tests {
         check(&[
             (&[SERVER, ("a.py", "os.getenv('APP_ENV') == 'production'")], &["APP_ENV = \"production\""]),
             (&[SERVER, ("a.py", "os.getenv('APP_ENV') == 'live'")], &["!APP_ENV"]),
+        ]);
+    }
+
+    #[test]
+    fn a_server_gets_its_port_in_the_variable_that_it_reads() {
+        let package = ("package.json", "{}");
+        check(&[
+            (&[package, ("app.js", "listen(process.env.APP_PORT)")], &["port = 8080", "APP_PORT = \"8080\""]),
+            (&[package, ("app.js", "listen(process.env.PORT || process.env.APP_PORT)")], &["!8080"]),
         ]);
     }
 

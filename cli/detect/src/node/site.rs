@@ -88,11 +88,14 @@ fn published_below(package: &Package<'_>, program: Program, base: &str) -> Progr
     ))
 }
 
-/// The folder that a configuration gives to a key.
+/// The folder that a configuration gives to a key, directly or by a constant.
 fn folder_setting(code: &str, key: &str) -> Option<String> {
     let key = format!("{key}:");
     let (at, _) = code.match_indices(&key).find(|(at, _)| !code[..*at].ends_with(char::is_alphanumeric))?;
-    let name = code[at + key.len()..].trim_start().strip_prefix(['"', '\''])?;
+    let value = code[at + key.len()..].trim_start();
+    let constant = value.split([',', '\n', '}']).next()?.trim_end();
+    let value = code.split_once(&format!("const {constant} =")).map_or(value, |(_, rest)| rest.trim_start());
+    let name = value.strip_prefix(['"', '\''])?;
     Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
 }
 
@@ -146,7 +149,10 @@ mod tests {
         let package = |name| format!(r#"{{"scripts":{{"build":"a"}},"dependencies":{{"{name}":"1"}}}}"#);
         let (eleventy, next) = (package("@11ty/eleventy"), package("next"));
         check(&[
-            (&[("package.json", &eleventy), (".eleventy.js", "{ pathPrefix: '/a/' }")], &["/ /a/ 302!"]),
+            (
+                &[("package.json", &eleventy), (".eleventy.js", "const P = '/a/'\n{ pathPrefix: P }")],
+                &["/ /a/ 302!"],
+            ),
             (
                 &[
                     ("package.json", &next),

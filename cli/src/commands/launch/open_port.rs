@@ -12,6 +12,8 @@ use std::path::Path;
 
 /// The ports of the debuggers of Java, Python and Node, which run any code for a client.
 const DEBUG_PORTS: [u16; 3] = [5005, 5678, 9229];
+/// Linux gives a port from here on to a program that names none, and another one at its next start.
+const EPHEMERAL_PORT_MIN: u16 = 32_768;
 
 /// Writes the port that a failed deploy names into the manifest. Returns whether it has.
 pub(super) fn adopt(file: &Path, failure: &Failure) -> Outcome<bool> {
@@ -50,7 +52,9 @@ fn only_port(message: &str) -> Option<u16> {
             .map(|address| address.port())
     });
     let mut ports = ports.collect::<Option<BTreeSet<u16>>>()?;
-    ports.pop_first().filter(|port| ports.is_empty() && !DEBUG_PORTS.contains(port))
+    ports
+        .pop_first()
+        .filter(|port| ports.is_empty() && !DEBUG_PORTS.contains(port) && *port < EPHEMERAL_PORT_MIN)
 }
 
 #[cfg(test)]
@@ -66,6 +70,7 @@ mod tests {
             ("0.0.0.0:3000, 0.0.0.0:9100", None),
             ("0.0.0.0:3000 and others", None),
             ("0.0.0.0:9229", None),
+            ("[::]:37607", None),
         ] {
             let message = format!("it listens on {addresses}, not on 127.0.0.1:20001: pass it $PORT");
             assert_eq!(only_port(&message), expected, "{addresses}");
