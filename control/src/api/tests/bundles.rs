@@ -103,7 +103,7 @@ async fn hostile_uploads_are_refused() {
         (json!([file("a\u{0}b", b"a")]), "not allowed"),
         (json!([file("a//b", b"a")]), "not allowed"),
         (json!([file("a", b"a"), file("a", b"b")]), "listed twice"),
-        (json!([file("a", b"a"), file("A", b"b")]), "differ only"),
+        (json!([file("a", b"a"), link("A", "a")]), "differ only"),
         (json!([file("a", b"a"), link("l", "../..")]), "leaves the bundle"),
         (json!([file("a", b"a"), link("l", "/etc")]), "not allowed"),
         (json!([{ "kind": "file", "path": "a", "size": 1_u64 << 40, "sha256": digest }]), "4 GiB"),
