@@ -357,7 +357,7 @@ impl Inbound {
             Some(slot) => boxed(|| slot.hold(upload, sending)).await?,
             None => sending.await.map_err(|failure| match port {
                 // A closed port that nobody has promised says nothing about the instance's health.
-                InboundPort::Undeclared { .. } if !failure.sent => Failure::from(DenyCause::ClosedPort),
+                InboundPort::Undeclared { .. } if !failure.sent => Failure::from(DenyCause::Port),
                 _ => failure.into(),
             })?,
         };

@@ -117,7 +117,7 @@ fn opaque_release(Replacement { service, new, .. }: &Replacement<'_>) -> Option<
         Protocol::Tcp => "notices only connections that the new revision refuses, or ends without a reply",
         _ => return None,
     };
-    starts_release(service, new).then(|| {
+    (starts_release(service, new) && !new.release.manual).then(|| {
         format!(
             "the release of `{}` {limit}: to judge its replies yourself, use `promote = \"manual\"`",
             service.cluster.service

@@ -40,10 +40,8 @@ pub(super) enum DenyCause {
     Cluster,
     /// The service does not speak what the request carries.
     Protocol,
-    /// The instance lacks the port that a route or a listener names.
+    /// The instance does not serve the port.
     Port,
-    /// The instance does not serve the port that a service has called.
-    ClosedPort,
     /// The policy does not allow the request.
     Policy(DenyReason),
 }
@@ -52,8 +50,8 @@ impl DenyCause {
     pub(super) fn reason(self) -> Reason {
         match self {
             Self::Policy(refused) => refused.reason(),
-            Self::ClosedPort => Reason::PortClosed,
-            Self::Peer | Self::Caller | Self::Cluster | Self::Protocol | Self::Port => Reason::NotAuthorized,
+            Self::Port => Reason::PortClosed,
+            Self::Peer | Self::Caller | Self::Cluster | Self::Protocol => Reason::NotAuthorized,
         }
     }
 }
@@ -65,7 +63,7 @@ impl fmt::Display for DenyCause {
             Self::Caller => f.write_str("the gateway does not name one caller"),
             Self::Cluster => f.write_str("it is for another service"),
             Self::Protocol => f.write_str("it is not what the service speaks (bytes, datagrams or HTTP)"),
-            Self::Port | Self::ClosedPort => f.write_str("the instance has no such port"),
+            Self::Port => f.write_str("the instance has no such port"),
             Self::Policy(refused) => refused.fmt(f),
         }
     }
@@ -130,7 +128,7 @@ pub(super) fn authorize_request(
 
 /// Checks that a caller may use the ports that the manifest does not declare.
 pub(super) fn authorize_undeclared(source: &Source, serving: &InboundConfig) -> Result<(), DenyCause> {
-    reaches_all_ports(source, serving).ok_or(DenyCause::ClosedPort)?;
+    reaches_all_ports(source, serving).ok_or(DenyCause::Port)?;
     authorize(serving.policy.as_ref(), source.caller(), Operation::Bytes).map(drop).map_err(DenyCause::Policy)
 }
 
@@ -164,8 +162,7 @@ fn select_port(
         });
     let Some(port) = by_number.or(by_name) else {
         let is_query = matches!(payload, PayloadKind::PortQuery { .. });
-        let cause = if goes_by_number(source, serving) { DenyCause::ClosedPort } else { DenyCause::Port };
-        return is_query.then_some(InboundPort::Main).ok_or(cause);
+        return is_query.then_some(InboundPort::Main).ok_or(DenyCause::Port);
     };
     let protocol = serving.protocol_of(port);
     if payload.suits(protocol) {

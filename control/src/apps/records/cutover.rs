@@ -1,4 +1,4 @@
-//! Keeps an app's previous edge ports and `[[allow]]` rules in force while a deploy still needs them.
+//! Keeps an app's previous edge ports, privacy and `[[allow]]` rules in force while a deploy still needs them.
 
 use super::undone_rules::is_wanted;
 use crate::apps::host_names::{Specs, previous_specs, specs_after};
@@ -30,6 +30,10 @@ impl Cutover {
 
     /// Turns the specification of a service into the one that is published.
     pub(super) fn apply(&self, name: &ServiceName, spec: &mut ServiceSpec) {
+        // The instances that are replaced were not written for visitors: the login may come with the new ones.
+        if self.previous.get(name).is_some_and(|previous| !previous.public && !previous.runs_like(spec)) {
+            spec.public = false;
+        }
         // A port moves at the promotion. Before it, a failure would move it back, and strand what clients have written.
         // It moves at once if its service can't serve it any longer.
         let belongs_to_other = |specs: &Specs, listener: &Listener| {
@@ -210,6 +214,24 @@ mod tests {
             is_ready.store(true, Ordering::SeqCst);
             assert_eq!(platform.ended(&answer).await, "done");
             assert_eq!(callers(&platform), ["next"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_service_with_new_code_becomes_public_only_when_that_serves() {
+        let is_served = |platform: &Platform| {
+            let is_open = desired::<record::Cluster>(platform, Kind::CLUSTER)["default/shop/web"].public;
+            assert_eq!(is_open, !desired::<record::VirtualHost>(platform, Kind::VIRTUAL_HOST).is_empty());
+            is_open
+        };
+        let with_login = json!({ "public": true, "env": { "PASSWORD": "a" } });
+        for (after, is_open_at_once) in [(with_login, false), (json!({ "public": true }), true)] {
+            let (platform, is_ready) = running(app(&[("web", json!({}))])).await;
+            let answer = deploy(&platform, app(&[("web", after)])).await;
+            assert_eq!(is_served(&platform), is_open_at_once);
+            is_ready.store(true, Ordering::SeqCst);
+            assert_eq!(platform.ended(&answer).await, "done");
+            assert!(is_served(&platform));
         }
     }
 
