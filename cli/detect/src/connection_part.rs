@@ -52,7 +52,7 @@ impl ConnectionPart {
             "HOST" | "HOSTNAME" | "SERVER" => Self::Host,
             "PORT" => Self::Port,
             "USER" | "USERNAME" | "USER_NAME" => Self::User,
-            "PASSWORD" | "PASS" | "PASSWD" | "PWD" => Self::Password,
+            "PASSWORD" | "PASS" | "PASSW" | "PASSWD" | "PWD" | "PW" => Self::Password,
             "NAME" | "DBNAME" if is_sql => Self::Name,
             "" if is_sql && words.last().is_some_and(|word| ["DB", "DATABASE"].contains(word)) => Self::Name,
             "URL" | "URI" | "CONNECTION_STRING" | "CONNECTION_URL" | "PRISMA_URL" | "URL_NON_POOLING" => {
