@@ -19,6 +19,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod effective_regions;
+mod exposures;
 pub(crate) mod fault;
 pub(crate) mod fencing;
 pub(crate) mod filters;

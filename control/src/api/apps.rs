@@ -293,9 +293,7 @@ pub(super) async fn deploy(
             volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
         }),
     );
-    if options.service.is_none() {
-        refuse_interruptions(&api, &caller.org, &compiled)?;
-    }
+    refuse_interruptions(&api, &caller.org, &compiled, options.service.as_ref())?;
     let quorum_loss = quorum_loss(&api, &caller.org, &compiled, options.service.as_ref());
     warnings.extend(
         api.store
@@ -413,14 +411,19 @@ pub(super) async fn remove(
 }
 
 /// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
-fn refuse_interruptions(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(), Problem> {
+fn refuse_interruptions(
+    api: &Api,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Result<(), Problem> {
     if !host_names::is_manifest_2(&app.services) {
         return Ok(());
     }
-    if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port) {
+    if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port).filter(|_| only.is_none()) {
         return Err(Problem::invalid("allow", why));
     }
-    let found = api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app));
+    let found = api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app, only));
     match found.into_iter().next() {
         Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),
         None => Ok(()),

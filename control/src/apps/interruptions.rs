@@ -1,18 +1,23 @@
 //! Finds changes that can't be made in one deploy without cutting off what still serves, or exposing it.
 
 use super::effect::starts_release;
+use super::exposures::{Side, Transition};
 use super::host_names::Specs;
 use super::records::cutover::may_keep;
 use super::records::target_of;
+use super::routes::hosts_of;
 use crate::state::store::Change;
-use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Service};
-use atoll_model::app::CompiledApp;
-use atoll_model::{AllowRule, ClusterName, HostSpec, OrgName, PortName, ServiceName, ServiceSpec};
-use std::collections::BTreeSet;
+use crate::state::store::objects::Service;
+use atoll_model::app::{CompiledApp, host_labels};
+use atoll_model::{AllowRule, ClusterName, OrgName, ServiceName, ServiceSpec};
 
-/// Describes each interruption that a deploy of the whole app would cause, and the two deploys that avoid it.
-pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+/// Describes each interruption that a deploy would cause, and the two deploys that avoid it.
+pub(crate) fn of_deploy(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Vec<String> {
     let (mut present, mut released) = (Specs::new(), Vec::new());
     for service in change.list::<Service>(&format!("{org}/{}/", app.app)) {
         let (name, Some(revision)) = (&service.cluster.service, target_of(change, &service)) else {
@@ -27,50 +32,41 @@ pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -
         }
         present.insert(name.clone(), revision.spec);
     }
+    let exposures = exposures(change, (org, app, only), &present, &released);
+    if only.is_some() {
+        return exposures;
+    }
     let revoked =
         released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
-    let hosts = change.get::<App>(AppKey(org, &app.app)).map(|stored| stored.hosts).unwrap_or_default();
-    let crossed = app
-        .services
+    revoked.chain(closed_port(&released, &present, &app.services)).chain(exposures).collect()
+}
+
+fn exposures(
+    change: &Change<'_>,
+    (org, app, only): (&OrgName, &CompiledApp, Option<&ServiceName>),
+    present: &Specs,
+    released: &[ClusterName],
+) -> Vec<String> {
+    let hosts = hosts_of(change, org, &app.app).routing;
+    // A deploy of one service leaves the routes as they are.
+    let next_hosts = if only.is_some() { &hosts } else { &app.hosts };
+    let (labels, next_labels) = (host_labels(&app.app, present), host_labels(&app.app, &app.services));
+    let exposure = |(name, next)| {
+        let passes_to = |(other, label)| other != name && Some(label) == labels.get(name);
+        let transition = Transition {
+            name,
+            present: Side { spec: present.get(name)?, hosts: &hosts },
+            next: Side { spec: next, hosts: next_hosts },
+            is_release: released.iter().any(|one| one.service == *name),
+            passes_host_name: next_labels.iter().any(passes_to),
+        };
+        transition.exposure()
+    };
+    app.services
         .iter()
-        .filter_map(|(name, next)| crossed_port(name, (present.get(name)?, &hosts), (next, &app.hosts)));
-    revoked.chain(closed_port(&released, &present, &app.services)).chain(crossed).collect()
-}
-
-/// Edges choose a port by its name, and each revision has its own number for that. If a deploy changes both the choice
-/// and those numbers, the choice of one revision meets the instances of the other, where that port may be private.
-fn crossed_port(
-    name: &ServiceName,
-    (present, present_hosts): (&ServiceSpec, &[HostSpec]),
-    (next, next_hosts): (&ServiceSpec, &[HostSpec]),
-) -> Option<String> {
-    let (before, after) = (edge_ports(name, present, present_hosts), edge_ports(name, next, next_hosts));
-    let number = |spec: &ServiceSpec, port: &Option<PortName>| match port {
-        Some(port) => spec.ports.get(port).map(|named| named.port),
-        None => spec.fixed_port(),
-    };
-    let declares = |spec: &ServiceSpec, number| {
-        spec.fixed_port() == Some(number) || spec.ports.values().any(|named| named.port == number)
-    };
-    let mut chosen =
-        before.union(&after).filter(|_| before != after && !before.is_empty() && !after.is_empty());
-    let (old, new) = chosen.find_map(|port| {
-        let (old, new) = number(present, port).zip(number(next, port))?;
-        (old != new && (declares(next, old) || declares(present, new))).then_some((old, new))
-    })?;
-    Some(format!(
-        "the edges would get other ports of `{name}` while {new} takes the place of {old}, so visitors could reach the wrong \
-         one. First give the public port a name in `ports`, and lead its routes and edge ports there; change the others \
-         in the next deploy"
-    ))
-}
-
-/// The ports of a service to which edges lead. `None` is its main port.
-fn edge_ports(name: &ServiceName, spec: &ServiceSpec, hosts: &[HostSpec]) -> BTreeSet<Option<PortName>> {
-    let routes = hosts.iter().flat_map(|host| &host.routes);
-    let routed = routes.filter(|route| route.targets().any(|(service, _)| service == name));
-    let listened = spec.listeners.iter().map(|listener| listener.target_port.clone());
-    routed.map(|route| route.port.clone()).chain(listened).chain(spec.public.then_some(None)).collect()
+        .filter(|(name, _)| only.is_none_or(|only| only == *name))
+        .filter_map(exposure)
+        .collect()
 }
 
 /// A caller's present revision serves through its release, and after an abort. The rules of others change at once.
@@ -181,34 +177,6 @@ mod tests {
             let found = revoked_access(&web[0], &web, (&with_rule(before), &with_rule(after)));
             assert_eq!(found.is_some(), is_revoked, "{before} to {after}");
         }
-    }
-
-    #[test]
-    fn ports_change_places_only_while_the_edges_keep_their_choice() {
-        let app = |ports: &str, route: &str| {
-            let text = format!(
-                "manifest = 2\napp = 'shop'\nregions.ams.min = 1\n[service.web]\nrun = ['a']\npublic = true\n{ports}\n{route}"
-            );
-            atoll_manifest::parse(&text, "atoll.toml", Path::new("/app")).unwrap().compile()
-        };
-        let ports = |main, name, named| {
-            format!("port = {main}\nports.{name} = {{ port = {named}, protocol = 'http' }}")
-        };
-        let route = "[[host]]\n[[host.route]]\nto = 'web'\nport = 'site'";
-        let (first, last) = (app(&ports(8100, "admin", 8000), ""), app(&ports(8000, "site", 8100), route));
-        let between = app(&ports(8100, "site", 8100), route);
-        let is_crossed = |before: &CompiledApp, after: &CompiledApp| {
-            let name = "web".parse().unwrap();
-            crossed_port(
-                &name,
-                (&before.services[&name], &before.hosts),
-                (&after.services[&name], &after.hosts),
-            )
-            .is_some()
-        };
-        assert!(is_crossed(&first, &last) && is_crossed(&last, &first));
-        assert!(!is_crossed(&first, &between) && !is_crossed(&between, &last));
-        assert!(!is_crossed(&first, &app(&ports(8000, "admin", 8100), "")));
     }
 
     #[test]

@@ -220,14 +220,14 @@ mod tests {
     #[tokio::test]
     async fn a_service_with_new_code_becomes_public_only_when_that_serves() {
         let is_served = |platform: &Platform| {
-            let is_open = desired::<record::Cluster>(platform, Kind::CLUSTER)["default/shop/web"].public;
+            let is_open = desired::<record::Cluster>(platform, Kind::CLUSTER)[":default/shop/web"].public;
             assert_eq!(is_open, !desired::<record::VirtualHost>(platform, Kind::VIRTUAL_HOST).is_empty());
             is_open
         };
         let with_login = json!({ "public": true, "env": { "PASSWORD": "a" } });
         for (after, is_open_at_once) in [(with_login, false), (json!({ "public": true }), true)] {
             let (platform, is_ready) = running(app(&[("web", json!({}))])).await;
-            let answer = deploy(&platform, app(&[("web", after)])).await;
+            let answer = deploy(&platform, app(&[("web", after), ("next", json!({}))])).await;
             assert_eq!(is_served(&platform), is_open_at_once);
             is_ready.store(true, Ordering::SeqCst);
             assert_eq!(platform.ended(&answer).await, "done");
