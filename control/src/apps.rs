@@ -19,7 +19,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod effective_regions;
-mod exposures;
+pub(crate) mod exposures;
 pub(crate) mod fault;
 pub(crate) mod fencing;
 pub(crate) mod filters;
@@ -309,13 +309,13 @@ pub(crate) fn fail(
     if undo {
         undo::undo(change, &deploy, context.now_ms)?;
         deploy.warnings = volume_warnings::of_undo(change, &deploy);
-        records::publish(change, context, &deploy.org, &deploy.app)?;
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };
     deploy.state_ms = context.now_ms;
     (deploy.cause, deploy.output) = (Some(cause), output);
     change.put(&deploy)?;
     if undo {
+        records::publish(change, context, &deploy.org, &deploy.app)?;
         previous_secrets::unstage(change, &deploy)?;
         release_commands::after_undo(change, context, None, &deploy)?;
     } else {

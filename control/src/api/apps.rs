@@ -293,7 +293,7 @@ pub(super) async fn deploy(
             volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
         }),
     );
-    refuse_interruptions(&api, &caller.org, &compiled, options.service.as_ref())?;
+    warnings.extend(check_transition(&api, &caller.org, &compiled, options.service.as_ref())?);
     let quorum_loss = quorum_loss(&api, &caller.org, &compiled, options.service.as_ref());
     warnings.extend(
         api.store
@@ -410,23 +410,29 @@ pub(super) async fn remove(
     .await
 }
 
-/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
-fn refuse_interruptions(
+/// Refuses a deploy that would cut off what still serves, or expose it.
+///
+/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings. Those about exposures are returned.
+fn check_transition(
     api: &Api,
     org: &OrgName,
     app: &CompiledApp,
     only: Option<&ServiceName>,
-) -> Result<(), Problem> {
+) -> Result<Vec<String>, Problem> {
+    let mut found = api.store.read(|store| crate::apps::exposures::of_deploy(store, org, app, only));
     if !host_names::is_manifest_2(&app.services) {
-        return Ok(());
+        return Ok(found);
     }
-    if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port).filter(|_| only.is_none()) {
-        return Err(Problem::invalid("allow", why));
+    if only.is_none() {
+        if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port) {
+            return Err(Problem::invalid("allow", why));
+        }
+        found =
+            [api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app)), found].concat();
     }
-    let found = api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app, only));
     match found.into_iter().next() {
         Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),
-        None => Ok(()),
+        None => Ok(Vec::new()),
     }
 }
 

@@ -3,6 +3,7 @@
 mod bundles;
 mod declarative;
 mod deploys;
+mod exposures;
 mod hosts;
 mod pages;
 mod people;

@@ -30,7 +30,6 @@ pub(crate) fn accept_cancel(
     }
     undo(change, &running, context.now_ms)?;
     running.warnings = volume_warnings::of_undo(change, &running);
-    records::publish(change, context, org, app)?;
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
     running.state = DeployState::RolledBack;
     running.state_ms = context.now_ms;
@@ -40,6 +39,7 @@ pub(crate) fn accept_cancel(
         ..Cause::default()
     });
     change.put(&running)?;
+    records::publish(change, context, org, app)?;
     previous_secrets::unstage(change, &running)?;
     release_commands::after_undo(change, context, Some(caller), &running)?;
     collect(change, org, app)?;

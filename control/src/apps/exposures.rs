@@ -1,186 +1,119 @@
-//! Finds deploys during which visitors would reach a revision at a port that its manifest keeps private.
-//!
-//! Edges choose a port by its name, and the instances of both revisions serve it until the deploy ends.
+//! Keeps visitors from a revision's ports that its manifest keeps private, in deploys and in rollbacks.
 
-use atoll_model::{HostSpec, PortName, ServiceName, ServiceSpec};
-use std::collections::BTreeSet;
+mod transition;
 
-/// Ports of a service by name. `None` is its main port.
-type Ports = BTreeSet<Option<PortName>>;
+use super::effect::starts_release;
+use super::history;
+use super::records::target_of;
+use super::routes::hosts_of;
+use crate::state::store::Change;
+use crate::state::store::objects::{Checkpoint, Revision, Service};
+use atoll_model::app::{CompiledApp, host_labels};
+use atoll_model::{ClusterName, HostSpec, OrgName, PortName, ServiceName, ServiceSpec};
+use std::collections::BTreeMap;
+use transition::{Side, Transition, describe};
 
-/// A service before or after a deploy, with the hosts of its app.
-#[derive(Clone, Copy)]
-pub(super) struct Side<'a> {
-    pub spec: &'a ServiceSpec,
-    pub hosts: &'a [HostSpec],
-}
-
-/// What a deploy does to one service.
-pub(super) struct Transition<'a> {
-    pub name: &'a ServiceName,
-    pub present: Side<'a>,
-    pub next: Side<'a>,
-    /// Whether it starts a canary or blue-green release.
-    pub is_release: bool,
-    /// Whether the service's host name passes to another, and so stays open until the deploy's instances serve.
-    pub passes_host_name: bool,
-}
-
-impl Side<'_> {
-    fn routed_ports(self, name: &ServiceName) -> Ports {
-        let routes = self.hosts.iter().flat_map(|host| &host.routes);
-        let routed = routes.filter(|route| route.targets().any(|(service, _)| service == name));
-        routed.map(|route| route.port.clone()).collect()
-    }
-
-    fn public_ports(self, name: &ServiceName) -> Ports {
-        let listened = self.spec.listeners.iter().map(|listener| listener.target_port.clone());
-        self.routed_ports(name).into_iter().chain(listened).chain(self.spec.public.then_some(None)).collect()
-    }
-
-    fn has(self, port: Option<&PortName>) -> bool {
-        port.is_none_or(|port| self.spec.ports.contains_key(port))
-    }
-
-    fn number(self, port: Option<&PortName>) -> Option<u16> {
-        match port {
-            Some(port) => self.spec.ports.get(port).map(|named| named.port),
-            None => self.spec.fixed_port(),
-        }
-    }
-
-    fn declares(self, number: u16) -> bool {
-        self.spec.fixed_port() == Some(number) || self.spec.ports.values().any(|named| named.port == number)
-    }
-}
-
-impl Transition<'_> {
-    /// Describes the exposure, and the two deploys that avoid it.
-    pub(super) fn exposure(&self) -> Option<String> {
-        if self.present.spec.runs_like(self.next.spec) {
+/// Describes each exposure that a deploy would cause, and how to avoid it. With `only`, just that service is deployed.
+pub(crate) fn of_deploy(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Vec<String> {
+    let exposures = transitions(change, org, app, |service, transition| {
+        if only.is_some_and(|only| only != transition.name) {
             return None;
         }
-        self.late_closing().or_else(|| self.early_opening()).or_else(|| self.crossed_port())
-    }
-
-    /// Routes stay until the new instances serve. A release keeps `public` and the edges' ports until its promotion.
-    fn late_closing(&self) -> Option<String> {
-        let Self { name, present, next, .. } = *self;
-        let mut open = if self.is_release { present.public_ports(name) } else { present.routed_ports(name) };
-        open.extend(self.passes_host_name.then_some(None));
-        let wanted = next.public_ports(name);
-        let port = describe(name, open.difference(&wanted).find(|port| next.has(port.as_ref()))?.as_ref());
-        Some(format!(
-            "this deploy makes {port} private, but visitors would reach the new instances there until it ends. Close \
-             it in a deploy that leaves the instances as they are; or, if the new ones are fit for visitors, keep it \
-             open in this deploy, and close it in the next. With a Dockerfile, list the manifest in .dockerignore, or \
-             each change of it makes new instances"
-        ))
-    }
-
-    /// Routes apply when a release starts, while the present revision still serves.
-    fn early_opening(&self) -> Option<String> {
-        let Self { name, present, next, .. } = *self;
-        let (routed, open) = (next.routed_ports(name), present.public_ports(name));
-        let port = routed.difference(&open).find(|port| self.is_release && present.has(port.as_ref()))?;
-        Some(format!(
-            "a route would lead visitors to {}, which the present revision keeps private, and that revision serves \
-             until the release is promoted. Add the route in the next deploy",
-            describe(name, port.as_ref())
-        ))
-    }
-
-    /// Routes can hide a port that is public by name, and another revision may give that name to a private listener.
-    fn crossed_port(&self) -> Option<String> {
-        let Self { name, present, next, .. } = *self;
-        let (before, after) = (present.public_ports(name), next.public_ports(name));
-        let mut chosen =
-            before.union(&after).filter(|_| before != after && !before.is_empty() && !after.is_empty());
-        let (old, new) = chosen.find_map(|port| {
-            let (old, new) = present.number(port.as_ref()).zip(next.number(port.as_ref()))?;
-            (old != new && (next.declares(old) || present.declares(new))).then_some((old, new))
-        })?;
-        Some(format!(
-            "the edges would get other ports of `{name}` while {new} takes the place of {old}, so visitors could reach \
-             the wrong one. Leave its routes and edge ports as they are in the deploy that changes the numbers; or \
-             close them first, and open the new ones afterwards"
-        ))
-    }
-}
-
-fn describe(service: &ServiceName, port: Option<&PortName>) -> String {
-    match port {
-        Some(port) => format!("the port `{port}` of `{service}`"),
-        None => format!("the main port of `{service}`"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use atoll_model::app::CompiledApp;
-    use std::path::Path;
-
-    const PORTS: &str = "port = 8000\nports = { raw = 8002, admin = { port = 8001, protocol = 'http' } }\n";
-    const ROUTE: &str = "[[host]]\n[[host.route]]\nto = 'web'\n";
-
-    fn app(code: &str, keys: &str) -> CompiledApp {
-        let text = format!(
-            "manifest = 2\napp = 'shop'\nregions.ams.min = 1\n[service.front]\nrun = ['a']\npublic = true\nprimary = true\n\
-             [service.web]\nrun = ['{code}']\n{keys}"
-        );
-        atoll_manifest::parse(&text, "atoll.toml", Path::new("/app")).unwrap().compile()
-    }
-
-    fn is_exposed(before: &CompiledApp, after: &CompiledApp, is_release: bool) -> bool {
-        let name = &"web".parse().unwrap();
-        let [present, next] =
-            [before, after].map(|app| Side { spec: &app.services[name], hosts: &app.hosts });
-        Transition { name, present, next, is_release, passes_host_name: false }.exposure().is_some()
-    }
-
-    #[test]
-    fn new_instances_and_a_change_of_what_is_public_need_two_deploys_where_they_would_meet() {
-        let (public, admin_route) = ("public = true\n", format!("{ROUTE}port = 'admin'"));
-        let (edge_port, both) =
-            ("[[tcp]]\nlisten = 7101\nto = 'web'\nport = 'raw'", format!("{public}{ROUTE}"));
-        let cases = [
-            (public, "", false, true),
-            ("", public, false, false),
-            (edge_port, "", false, true),
-            ("", edge_port, false, false),
-            (ROUTE, "", true, true),
-            ("", ROUTE, false, true),
-            (ROUTE, &admin_route, true, true),
-            (ROUTE, ROUTE, false, false),
-            (public, &both, false, false),
-            (&both, public, false, false),
-        ];
-        for (before, after, if_rolling, if_released) in cases {
-            let (present, keys) = (app("old", &format!("{PORTS}{before}")), format!("{PORTS}{after}"));
-            let found = [false, true].map(|is_release| is_exposed(&present, &app("new", &keys), is_release));
-            assert_eq!(found, [if_rolling, if_released], "from {before:?} to {after:?}");
-            assert!(!is_exposed(&present, &app("old", &keys), false), "from {before:?} to {after:?}");
+        if only.is_some()
+            && let Some(exposure) = transition.kept_route()
+        {
+            return Some(exposure);
         }
-    }
-
-    #[test]
-    fn a_route_may_come_and_go_with_its_port() {
-        let (without, with) =
-            (app("old", "port = 8000"), app("new", &format!("{PORTS}{ROUTE}port = 'admin'")));
-        assert!(!is_exposed(&without, &with, true) && !is_exposed(&with, &without, true));
-    }
-
-    #[test]
-    fn ports_change_places_only_while_the_edges_keep_their_choice() {
-        let app = |main, name, named, route| {
-            let port = format!("ports.{name} = {{ port = {named}, protocol = 'http' }}");
-            app("a", &format!("public = true\nport = {main}\n{port}\n{route}"))
+        let next = Side {
+            hosts: if only.is_some() { transition.present } else { transition.next }.hosts,
+            ..transition.next
         };
-        let route = format!("{ROUTE}port = 'site'");
-        let (first, last) = (app(8100, "admin", 8000, ""), app(8000, "site", 8100, &route));
-        assert!(is_exposed(&first, &last, false) && is_exposed(&last, &first, false));
-        assert!(!is_exposed(&first, &app(8000, "admin", 8100, ""), false));
-    }
+        let is_release = starts_release(service, next.spec);
+        let exposure = Transition { next, is_release, ..transition }.exposure()?;
+        Some(match service.release {
+            Some(_) => {
+                format!("{exposure}. First promote or abort the present release of `{}`", transition.name)
+            }
+            None => exposure,
+        })
+    });
+    exposures.into_iter().flatten().collect()
+}
+
+/// The ports that a rollback of the whole app closes at once, because the revisions that it starts had them private.
+pub(super) fn withdrawn_ports(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+) -> Vec<(ServiceName, Option<PortName>)> {
+    let ports = transitions(change, org, app, |_, transition| {
+        Vec::from_iter(transition.late_ports().into_iter().map(|port| (transition.name.clone(), port)))
+    });
+    ports.concat()
+}
+
+/// Describes the exposures that a rollback of the whole app has left after [`withdrawn_ports`].
+pub(super) fn of_rollback(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+    transitions(change, org, app, |_, transition| transition.crossed_port()).into_iter().flatten().collect()
+}
+
+/// Describes a port that edges lead to by `spec` and `hosts`, although it was private whenever `revision` ran. A revision
+/// that the app's history does not have is not judged.
+pub(super) fn never_public(
+    change: &Change<'_>,
+    revision: &Revision,
+    (spec, hosts): (&ServiceSpec, &[HostSpec]),
+) -> Option<String> {
+    let ClusterName { org, app, service: name } = &revision.cluster;
+    let mut alike = change.list::<Revision>(&format!("{}/", revision.cluster));
+    alike.retain(|other| other.spec.runs_like(&revision.spec));
+    let public_ports = |checkpoint: &Checkpoint| {
+        let ran = alike.iter().find(|one| checkpoint.services.get(name) == Some(&one.id))?;
+        Some(Side { spec: &ran.spec, hosts: &checkpoint.hosts }.public_ports(name))
+    };
+    let former = Vec::from_iter(history::checkpoints(change, org, app).iter().filter_map(public_ports));
+    let is_private = |port: &Option<PortName>| {
+        Side { spec: &revision.spec, hosts }.has(port.as_ref())
+            && former.iter().all(|ports| !ports.contains(port))
+    };
+    let port = Side { spec, hosts }
+        .public_ports(name)
+        .into_iter()
+        .filter(|_| !former.is_empty())
+        .find(is_private)?;
+    Some(describe(name, port.as_ref()))
+}
+
+/// Judges each service that gets other instances on the way to `app`.
+fn transitions<T>(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    judge: impl Fn(&Service, Transition<'_>) -> T,
+) -> Vec<T> {
+    let services = change.list::<Service>(&format!("{org}/{}/", app.app));
+    let spec = |service: &Service| Some((service.cluster.service.clone(), target_of(change, service)?.spec));
+    let present = BTreeMap::from_iter(services.iter().filter_map(spec));
+    let hosts = hosts_of(change, org, &app.app).routing;
+    let (labels, next_labels) = (host_labels(&app.app, &present), host_labels(&app.app, &app.services));
+    let verdict = |service: &Service| {
+        let name = &service.cluster.service;
+        let (spec, next) =
+            present.get(name).zip(app.services.get(name)).filter(|(old, new)| !old.runs_like(new))?;
+        let passes_to = |(other, label)| other != name && Some(label) == labels.get(name);
+        let transition = Transition {
+            name,
+            present: Side { spec, hosts: &hosts },
+            next: Side { spec: next, hosts: &app.hosts },
+            is_release: false,
+            passes_host_name: next_labels.iter().any(passes_to),
+        };
+        Some(judge(service, transition))
+    };
+    services.iter().filter_map(verdict).collect()
 }

@@ -125,7 +125,8 @@ impl HostNames {
         }
         let mut previous = by_name(&previous_specs(change, org, app, deploy));
         previous.retain(|domain, service| {
-            let has_successor = wanted.contains_key(domain);
+            let has_successor =
+                wanted.get(domain).is_some_and(|next| next != service) && !deploy.withdraws(service, None);
             specs.get(service).is_some_and(|spec| spec.public || (has_successor && spec.protocol.is_http()))
         });
         let is_public = |(_, service): &(String, ServiceName)| specs.get(service).is_some_and(|it| it.public);

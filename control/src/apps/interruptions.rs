@@ -1,23 +1,16 @@
-//! Finds changes that can't be made in one deploy without cutting off what still serves, or exposing it.
+//! Finds changes that can't be made in one deploy without cutting off what still serves.
 
 use super::effect::starts_release;
-use super::exposures::{Side, Transition};
 use super::host_names::Specs;
 use super::records::cutover::may_keep;
 use super::records::target_of;
-use super::routes::hosts_of;
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
-use atoll_model::app::{CompiledApp, host_labels};
-use atoll_model::{AllowRule, ClusterName, OrgName, ServiceName, ServiceSpec};
+use atoll_model::app::CompiledApp;
+use atoll_model::{AllowRule, ClusterName, OrgName, ServiceSpec};
 
-/// Describes each interruption that a deploy would cause, and the two deploys that avoid it.
-pub(crate) fn of_deploy(
-    change: &Change<'_>,
-    org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
-) -> Vec<String> {
+/// Describes each interruption that a deploy of the whole app would cause, and the two deploys that avoid it.
+pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
     let (mut present, mut released) = (Specs::new(), Vec::new());
     for service in change.list::<Service>(&format!("{org}/{}/", app.app)) {
         let (name, Some(revision)) = (&service.cluster.service, target_of(change, &service)) else {
@@ -32,41 +25,9 @@ pub(crate) fn of_deploy(
         }
         present.insert(name.clone(), revision.spec);
     }
-    let exposures = exposures(change, (org, app, only), &present, &released);
-    if only.is_some() {
-        return exposures;
-    }
     let revoked =
         released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
-    revoked.chain(closed_port(&released, &present, &app.services)).chain(exposures).collect()
-}
-
-fn exposures(
-    change: &Change<'_>,
-    (org, app, only): (&OrgName, &CompiledApp, Option<&ServiceName>),
-    present: &Specs,
-    released: &[ClusterName],
-) -> Vec<String> {
-    let hosts = hosts_of(change, org, &app.app).routing;
-    // A deploy of one service leaves the routes as they are.
-    let next_hosts = if only.is_some() { &hosts } else { &app.hosts };
-    let (labels, next_labels) = (host_labels(&app.app, present), host_labels(&app.app, &app.services));
-    let exposure = |(name, next)| {
-        let passes_to = |(other, label)| other != name && Some(label) == labels.get(name);
-        let transition = Transition {
-            name,
-            present: Side { spec: present.get(name)?, hosts: &hosts },
-            next: Side { spec: next, hosts: next_hosts },
-            is_release: released.iter().any(|one| one.service == *name),
-            passes_host_name: next_labels.iter().any(passes_to),
-        };
-        transition.exposure()
-    };
-    app.services
-        .iter()
-        .filter(|(name, _)| only.is_none_or(|only| only == *name))
-        .filter_map(exposure)
-        .collect()
+    revoked.chain(closed_port(&released, &present, &app.services)).collect()
 }
 
 /// A caller's present revision serves through its release, and after an abort. The rules of others change at once.

@@ -68,8 +68,9 @@ pub(crate) fn publish(
     }
     let names = HostNames::served(change, &context.zone, (org, app), deploy.as_ref(), &specs);
     undone_rules::prune(change, org, app)?;
-    let hosts = routes::hosts_of(change, org, app);
+    let mut hosts = routes::hosts_of(change, org, app);
     let (published, mut reached) = (hosts.published(), hosts.reached());
+    deploy.iter().for_each(|deploy| cutover.withdraw_routes(deploy, &mut hosts.routing));
     let serving = deploy.as_ref().filter(|deploy| deploy.state == DeployState::Serving);
     reached.extend(serving.and_then(|deploy| host_names::former_primary(change, deploy)));
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;
@@ -94,8 +95,8 @@ pub(crate) fn publish(
         edge_secrets::publish(change, context.certificates.sealer(), (org, app), protected);
     // COMPAT(3a0bc0ae): a guessed lifetime can share a private file, and serves the pages of earlier deploys.
     let (mut regions, has_heuristic) = (BTreeMap::new(), !host_names::is_manifest_2(&specs));
-    for (service, _) in &mut services {
-        routes::keep_selected(change, &hosts, service, context.now_ms)?;
+    for (service, revision) in &mut services {
+        routes::keep_selected(change, &hosts, (service, &revision.spec), context.now_ms)?;
     }
     for (service, revision) in &services {
         let name = &service.cluster.service;

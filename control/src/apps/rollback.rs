@@ -4,12 +4,13 @@ mod caveats;
 
 use super::accept::{add_domains, effect_on, inherit, undone_deploy};
 use super::effect::{self, Effect};
+use super::host_names::is_manifest_2;
 use super::plan::{PlannedChange, plan_changes};
 use super::redeploy::{names, one, services_of};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use super::undo::make_way;
-use super::{Context, history, node_support, release};
+use super::{Context, exposures, history, node_support, release};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
@@ -202,6 +203,10 @@ pub(crate) fn accept_rollback(
         names.extend(stored.into_iter().map(|service| service.cluster.service));
     }
     let (mut work, mut rollback) = (DeployWork::default(), Rollback::default());
+    // COMPAT(3a0bc0ae): before `manifest = 2`, routes stay until the earlier instances serve.
+    if plan.checkpoint.is_some() && is_manifest_2(&plan.app.services) {
+        rollback.withdrawn_ports = exposures::withdrawn_ports(change, org, &plan.app);
+    }
     for name in names {
         let cluster = ClusterName { org: org.clone(), app: app.clone(), service: name };
         let is_failed = |revision: &Revision| {

@@ -1,10 +1,13 @@
 //! Publishes the routes of an app: with the services that they lead to, and the revisions that they select.
 
-use crate::state::store::keys::AppKey;
+use super::exposures;
+use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, DeployState, Revision, Service};
 use crate::state::store::seal::random;
 use crate::state::store::{Change, StoreError};
-use atoll_model::{AppName, ClusterName, HostSpec, OrgName, RegionName, RevisionId, Selector, ServiceName};
+use atoll_model::{
+    AppName, ClusterName, HostSpec, OrgName, RegionName, RevisionId, Selector, ServiceName, ServiceSpec,
+};
 use atoll_wire::record;
 use data_encoding::BASE64;
 use std::collections::BTreeSet;
@@ -145,11 +148,17 @@ pub(crate) fn subsets(
 pub(crate) fn keep_selected(
     change: &mut Change<'_>,
     hosts: &Hosts,
-    service: &mut Service,
+    (service, spec): (&mut Service, &ServiceSpec),
     now_ms: u64,
 ) -> Result<(), StoreError> {
     let pages_before = service.pages.len();
-    service.pages.retain(|pages| pages.until_ms > now_ms);
+    // A visitor chooses among these revisions, so none may stay that was private where the service is public now.
+    let was_private = |id: &RevisionId| {
+        let revision = change.get::<Revision>(RevisionKey(&service.cluster, id));
+        revision
+            .is_some_and(|revision| exposures::never_public(change, &revision, (spec, &hosts.now)).is_some())
+    };
+    service.pages.retain(|pages| pages.until_ms > now_ms && !was_private(&pages.revision));
     let selectors = hosts.targets().filter(|(name, _)| **name == service.cluster.service);
     let selectors: BTreeSet<&str> = selectors.filter_map(|(_, select)| Some(select?.as_str())).collect();
     let selected = selectors.into_iter().filter_map(|select| select.parse().ok());

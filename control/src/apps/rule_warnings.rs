@@ -36,11 +36,11 @@ pub(crate) fn of_deploy(
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
     warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
-    warnings.extend(super::interruptions::of_deploy(change, org, app, only));
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
         warnings.extend(super::aliases::move_warnings(change, org, app));
+        warnings.extend(super::interruptions::of_deploy(change, org, app));
         if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
             warnings.extend(new_external_route(&stored, app));
         }

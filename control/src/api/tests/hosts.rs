@@ -24,7 +24,7 @@ async fn deploy(platform: &Platform, hosts: Value) -> (u16, Value) {
 }
 
 /// Runs `edit` in a change of the store.
-async fn edit(platform: &Platform, edit: impl FnOnce(&mut Change<'_>, &Context) + Send + 'static) {
+pub(super) async fn edit(platform: &Platform, edit: impl FnOnce(&mut Change<'_>, &Context) + Send + 'static) {
     let context = Context { now_ms: 1, ..platform.parts.context.clone() };
     let edited = platform.store.change(move |change| {
         edit(change, &context);
@@ -34,7 +34,7 @@ async fn edit(platform: &Platform, edit: impl FnOnce(&mut Change<'_>, &Context) 
 }
 
 /// Ends the deploy that was accepted.
-async fn end(platform: &Platform, answer: &Value, well: bool) {
+pub(super) async fn end(platform: &Platform, answer: &Value, well: bool) {
     let id: ObjectId = answer["deploy"].as_str().unwrap_or_else(|| panic!("{answer}")).parse().unwrap();
     edit(platform, move |change, context| {
         let org = OrgName::default_org();

@@ -1,14 +1,17 @@
 //! Finds what a rollback can't bring back: code that was never uploaded, values of secrets, and migrated data.
 
 use super::RollbackPlan;
+use crate::apps::host_names::is_manifest_2;
+use crate::apps::records::target_of;
 use crate::apps::rejection::DeployRejection;
-use crate::apps::rule_warnings;
 use crate::apps::variables;
+use crate::apps::{exposures, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Revision, Secret};
+use crate::state::store::objects::{App, Revision, Secret, Service};
+use atoll_model::app::CompiledApp;
 use atoll_model::variable::variable_of_secret;
-use atoll_model::{OrgName, SecretName, ServiceSpec};
+use atoll_model::{OrgName, ReleaseSpec, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// Refuses a rollback that would start other code than it names. Returns warnings about the rest.
@@ -63,7 +66,11 @@ pub(super) fn check(
     }
     let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
     warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
-    warnings.extend(rule_warnings::of_deploy(change, org, &plan.app, only));
+    // A rollback starts no release, whatever the revisions' strategy.
+    let mut rolling = plan.app.clone();
+    rolling.services.values_mut().for_each(|spec| spec.release = ReleaseSpec::default());
+    warnings.extend(rule_warnings::of_deploy(change, org, &rolling, only));
+    warnings.extend(check_exposure(change, &rolling, org, only.and_then(|name| plan.revisions.get(name)))?);
     let app = &plan.app.app;
     let stored = change.get::<App>(AppKey(org, app));
     let alone = stored.as_ref().zip(only.and_then(|name| plan.revisions.get(name)));
@@ -74,6 +81,33 @@ pub(super) fn check(
         warnings.push(format!("routes, cache rules and protections stay as they are; `atoll rollback {app}` restores the whole app"));
     }
     Ok(warnings)
+}
+
+/// Refuses to put a revision that was never public behind the routes, which a rollback of it `alone` leaves.
+///
+/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
+fn check_exposure(
+    change: &Change<'_>,
+    app: &CompiledApp,
+    org: &OrgName,
+    alone: Option<&Revision>,
+) -> Result<Vec<String>, DeployRejection> {
+    let Some(revision) = alone else {
+        return Ok(match is_manifest_2(&app.services) {
+            true => exposures::of_rollback(change, org, app),
+            false => exposures::of_deploy(change, org, app, None),
+        });
+    };
+    let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
+    let is_replaced = target.is_none_or(|target| !target.spec.runs_like(&revision.spec));
+    let port = exposures::never_public(change, revision, (&revision.spec, &app.hosts));
+    let Some(port) = port.filter(|_| is_replaced) else { return Ok(Vec::new()) };
+    let why = format!(
+        "a route leads visitors to {port}, which was private while revision {} ran. Remove the route first, or roll \
+         the whole app back with `atoll rollback {}`",
+        revision.number, app.app
+    );
+    if is_manifest_2(&app.services) { Err(DeployRejection::NotRestorable(why)) } else { Ok(vec![why]) }
 }
 
 fn runs_in_folder(spec: &ServiceSpec) -> bool {

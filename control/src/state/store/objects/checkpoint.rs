@@ -1,6 +1,6 @@
 //! What the store keeps for rollbacks.
 
-use atoll_model::{AppName, HostSpec, ObjectId, OrgName, RevisionId, ServiceName};
+use atoll_model::{AppName, HostSpec, ObjectId, OrgName, PortName, RevisionId, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -48,4 +48,7 @@ pub(crate) struct Rollback {
     /// Whether it belongs to the abort of a release. That code is gone, so its rules must never come back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
+    /// The ports that lose their routes at once, because they were private then. `None` is a service's main port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn_ports: Vec<(ServiceName, Option<PortName>)>,
 }

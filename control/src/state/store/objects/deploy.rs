@@ -3,7 +3,9 @@
 use super::{Rollback, Seeding, SeedingPhase};
 use atoll_api_types::deploys::DeploySource;
 use atoll_api_types::deploys::FailureCode;
-use atoll_model::{AppName, HostSpec, InstanceId, ObjectId, OrgName, RegionName, RevisionId, ServiceName};
+use atoll_model::{
+    AppName, HostSpec, InstanceId, ObjectId, OrgName, PortName, RegionName, RevisionId, ServiceName,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,6 +155,12 @@ pub(crate) struct Deploy {
 }
 
 impl Deploy {
+    /// Whether it is a rollback that closes this port of a service at once.
+    pub(crate) fn withdraws(&self, service: &ServiceName, port: Option<&PortName>) -> bool {
+        let mut ports = self.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
+        ports.any(|(owner, one)| owner == service && one.as_ref() == port)
+    }
+
     /// Whether release commands or a preview's data come before its instances.
     #[must_use]
     pub(crate) fn is_preparing(&self) -> bool {

@@ -1,0 +1,138 @@
+//! Visitors never reach a revision that was private, by whichever command it comes to run.
+
+use super::hosts::{edit, end};
+use crate::state::store::objects::{Placement, PlacementState, Service};
+use crate::testing::{Platform, shop};
+use atoll_model::{InstanceId, Kind};
+use atoll_wire::{Message, record};
+use http::Method;
+use serde_json::{Value, json};
+
+/// `shop` with the private service `api` in some version, and with or without a route to it.
+fn app(version: &str, is_routed: bool) -> Value {
+    let mut app = shop(&[("fra", 1)]);
+    app["services"]["web"]["network_identity"] = json!(true);
+    let mut api = app["services"]["web"].clone();
+    (api["public"], api["env"]) = (json!(false), json!({ "VERSION": version }));
+    app["services"]["api"] = api;
+    app["hosts"] = if is_routed { json!([{ "routes": [{ "to": "api" }] }]) } else { json!([]) };
+    app
+}
+
+async fn accept(platform: &Platform, app: Value) -> Value {
+    let (status, answer) = platform.call(Method::PUT, "/v1/apps/shop", None, app).await;
+    assert_eq!(status, 202, "{answer}");
+    answer
+}
+
+async fn after(apps: impl IntoIterator<Item = Value>) -> Platform {
+    let platform = Platform::start().await;
+    for app in apps {
+        end(&platform, &accept(&platform, app).await, true).await;
+    }
+    platform
+}
+
+async fn roll_back(platform: &Platform, body: Value) -> (u16, Value) {
+    platform.call(Method::POST, "/v1/apps/shop/rollback", None, body).await
+}
+
+fn hosts(platform: &Platform) -> Vec<record::VirtualHost> {
+    let records = platform.store.desired().into_iter().filter(|record| record.kind == Kind::VIRTUAL_HOST);
+    records.filter_map(|record| record::VirtualHost::decode(record.body?.as_slice()).ok()).collect()
+}
+
+fn has_route(platform: &Platform) -> bool {
+    format!("{:?}", hosts(platform)).contains(r#"\"to\":\"api\""#)
+}
+
+/// Places an instance of the service's target, as the reconciler would.
+async fn place(platform: &Platform, service: &'static str) {
+    edit(platform, move |change, _| {
+        let Service { cluster, target, .. } = change.get_raw(&format!("default/shop/{service}")).unwrap();
+        let placement = json!({
+            "instance": InstanceId::from_parts(1, 1), "cluster": cluster, "revision": target, "region": "fra",
+            "host": "fra1-host", "state": PlacementState::Run, "placed_ms": 1, "state_ms": 1,
+        });
+        change.put(&serde_json::from_value::<Placement>(placement).unwrap()).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_route_is_removed_by_a_deploy_that_leaves_the_instances() {
+    let platform = after([app("open", true)]).await;
+    for path in ["/v1/apps/shop", "/v1/apps/shop?service=api"] {
+        let (status, answer) = platform.call(Method::PUT, path, None, app("private", false)).await;
+        assert_eq!((status, &answer["code"]), (409, &json!("needs-two-deploys")), "{answer}");
+    }
+    let path = "/v1/apps/shop?service=api";
+    let (_, answer) = platform.call(Method::PUT, path, None, app("also open", true)).await;
+    end(&platform, &answer, true).await;
+    end(&platform, &accept(&platform, app("also open", false)).await, true).await;
+    assert!(!has_route(&platform));
+    accept(&platform, app("private", false)).await;
+}
+
+#[tokio::test]
+async fn a_rollback_removes_a_route_before_it_starts_the_private_revision() {
+    for has_instance in [false, true] {
+        let platform = after([app("private", false), app("open", true)]).await;
+        assert!(has_route(&platform));
+        let (status, answer) = roll_back(&platform, json!({})).await;
+        assert_eq!((status, has_route(&platform)), (202, false), "{answer}");
+        if has_instance {
+            place(&platform, "api").await;
+        }
+        end(&platform, &answer, false).await;
+        assert_eq!(has_route(&platform), !has_instance);
+    }
+}
+
+#[tokio::test]
+async fn an_undone_deploy_opens_its_service_again_once_its_instances_are_gone() {
+    for (ending, has_instance) in
+        ["failed", "cancelled", "superseded"].into_iter().flat_map(|one| [(one, false), (one, true)])
+    {
+        let (platform, mut private) = (after([app("1", false)]).await, app("1", false));
+        private["services"]["web"] = private["services"]["api"].clone();
+        let answer = accept(&platform, private).await;
+        if has_instance {
+            place(&platform, "web").await;
+        }
+        match ending {
+            "failed" => end(&platform, &answer, false).await,
+            "cancelled" => drop(platform.call(Method::POST, "/v1/apps/shop/cancel", None, json!({})).await),
+            _ => drop(accept(&platform, app("1", false)).await),
+        }
+        assert_eq!(hosts(&platform).is_empty(), has_instance, "{ending}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_alone_goes_back_only_to_a_revision_that_was_public() {
+    let platform = after([app("private", false), app("2", false), app("2", true), app("3", true)]).await;
+    let (status, answer) = roll_back(&platform, json!({ "service": "api", "revision": 1 })).await;
+    assert_eq!((status, &answer["code"]), (409, &json!("not-restorable")), "{answer}");
+    let (status, answer) = roll_back(&platform, json!({ "service": "api" })).await;
+    assert_eq!(status, 202, "{answer}");
+}
+
+#[tokio::test]
+async fn only_a_revision_that_was_public_is_kept_for_open_pages() {
+    let with_pages = |(version, is_routed)| {
+        let mut app = app(version, is_routed);
+        app["services"]["api"]["release"] = json!({ "open_pages_ms": 3_600_000 });
+        app
+    };
+    let cases: [(&[_], _); 3] = [
+        (&[("1", true), ("2", true)], 1),
+        (&[("1", false), ("2", true)], 0),
+        (&[("1", false), ("2", false), ("2", true)], 0),
+    ];
+    for (deploys, kept) in cases {
+        let platform = after(deploys.iter().copied().map(with_pages)).await;
+        let api = platform.store.read(|store| store.get_raw::<Service>("default/shop/api")).unwrap();
+        assert_eq!(api.pages.len(), kept, "{deploys:?}");
+    }
+}
