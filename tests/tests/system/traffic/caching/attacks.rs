@@ -382,8 +382,13 @@ fn a_herd_at_a_cold_key(rig: &Rig<'_>) {
             (own.0 + other.0, own.1 + other.1)
         })
     };
+    let fallbacks = || {
+        let edges = rig.platform.nodes().into_iter();
+        let edges = edges.filter(|node| rig.edges().iter().any(|edge| edge.name == node.name));
+        edges.map(|node| rig.platform.metric(&node, "atoll_edge_cache_tier_failed_total")).sum::<f64>()
+    };
     assert_eq!(herds("/herd/ok?cc=max-age%3D600&wait=2", 10_000).0, 10_000);
-    assert_eq!(rig.asked("/herd/ok"), 1);
+    assert_eq!(rig.asked("/herd/ok"), 1, "an edge gave up on the other {} times", fallbacks());
     // Where it fails, not all fall upon it: an edge asks twice for all who wait, and for 64 of them at a time.
     let (_, failed) = herds("/herd/fails?status=503&wait=1", 10_000);
     let fetched = rig.asked("/herd/fails");
