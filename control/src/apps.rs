@@ -309,6 +309,7 @@ pub(crate) fn fail(
     if undo {
         undo::undo(change, &deploy, context.now_ms)?;
         deploy.warnings = volume_warnings::of_undo(change, &deploy);
+        deploy.warnings.extend(records::private_instances::warnings(change, &deploy));
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };
     deploy.state_ms = context.now_ms;

@@ -5,6 +5,7 @@ pub(super) mod cutover;
 mod hosts;
 pub(super) mod new_ports;
 mod placements;
+pub(super) mod private_instances;
 pub(super) mod undone_rules;
 
 pub(crate) use clusters::publish_region_clusters;
@@ -23,6 +24,7 @@ use atoll_wire::record::Denial;
 use clusters::{cluster, is_open, region_cluster};
 use cutover::Cutover;
 use hosts::{OfRoutes, certificate, certificate_wish, forget_virtual_hosts, virtual_hosts};
+use private_instances::PrivateInstances;
 use std::collections::BTreeMap;
 
 /// The version of an app's desired state in each scope that holds a part of it. A node that joins a scope receives all
@@ -48,6 +50,7 @@ pub(crate) fn publish(
     let is_unscrubbed =
         change.get::<App>(AppKey(org, app)).is_some_and(|app| app.unscrubbed_source().is_some());
     let cutover = Cutover::of(change, deploy.as_ref());
+    let private = deploy.as_ref().map(|deploy| PrivateInstances::of(change, deploy)).unwrap_or_default();
     for service in change.list::<Service>(&format!("{org}/{app}/")) {
         // What held before the deploy still holds while it waits for release commands.
         let waits = deploy.as_ref().is_some_and(|deploy| deploy.holds_back(&service.cluster.service));
@@ -55,6 +58,7 @@ pub(crate) fn publish(
         match revision {
             Some(mut revision) => {
                 cutover.apply(&service.cluster.service, &mut revision.spec);
+                revision.spec.public &= !private.withholds(&service.cluster.service);
                 new_ports::withhold(change, &service.cluster, &mut revision.spec.listeners);
                 specs.insert(service.cluster.service.clone(), revision.spec.clone());
                 services.push((service, revision));
@@ -70,7 +74,9 @@ pub(crate) fn publish(
     undone_rules::prune(change, org, app)?;
     let mut hosts = routes::hosts_of(change, org, app);
     let (published, mut reached) = (hosts.published(), hosts.reached());
-    deploy.iter().for_each(|deploy| cutover.withdraw_routes(deploy, &mut hosts.routing));
+    if let Some(deploy) = &deploy {
+        private.divert(deploy, &mut hosts.routing, &hosts.now);
+    }
     let serving = deploy.as_ref().filter(|deploy| deploy.state == DeployState::Serving);
     reached.extend(serving.and_then(|deploy| host_names::former_primary(change, deploy)));
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;

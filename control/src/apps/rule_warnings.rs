@@ -32,13 +32,15 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
+    warnings.extend(replaced.iter().filter_map(late_opening));
     warnings.extend(replaced.iter().filter_map(changed_identity));
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
     warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
     let Some(service) = only else {
-        warnings
-            .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
+        // If the hosts change too, an abort rolls the whole app back.
+        let separate = separate_releases(&replaced).filter(|_| stored.hosts == app.hosts);
+        warnings.extend(missing_authorizers(change, org, app).into_iter().chain(separate));
         warnings.extend(super::aliases::move_warnings(change, org, app));
         warnings.extend(super::interruptions::of_deploy(change, org, app));
         if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
@@ -136,6 +138,12 @@ fn new_external_route(stored: &App, app: &CompiledApp) -> Option<String> {
         "the release notices a hang of the external service `{service}` only by its timeouts: keep the route's \
          `timeout.headers` shorter than a step and than clients wait, or use `promote = \"manual\"` and try the route"
     ))
+}
+
+/// A release publishes its service as the present revision has it.
+fn late_opening(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    (new.public && !old.public && starts_release(service, new))
+        .then(|| format!("`{}` becomes public only when its release is promoted", service.cluster.service))
 }
 
 /// Warns if the abort of one service's release would leave the new code of another in place.

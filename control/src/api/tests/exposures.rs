@@ -42,8 +42,18 @@ fn hosts(platform: &Platform) -> Vec<record::VirtualHost> {
     records.filter_map(|record| record::VirtualHost::decode(record.body?.as_slice()).ok()).collect()
 }
 
+/// Where the published routes lead: to a service, or to a status.
+fn targets(platform: &Platform) -> Vec<String> {
+    let routes = hosts(platform).into_iter().flat_map(|host| host.host_routes).flat_map(|host| host.routes);
+    let target = |route: String| {
+        let route: Value = serde_json::from_str(&route).unwrap();
+        route["to"].as_str().map_or_else(|| route["respond"]["status"].to_string(), str::to_owned)
+    };
+    routes.map(target).collect()
+}
+
 fn has_route(platform: &Platform) -> bool {
-    format!("{:?}", hosts(platform)).contains(r#"\"to\":\"api\""#)
+    targets(platform) == ["api"]
 }
 
 /// Places an instance of the service's target, as the reconciler would.
@@ -85,7 +95,36 @@ async fn a_rollback_removes_a_route_before_it_starts_the_private_revision() {
             place(&platform, "api").await;
         }
         end(&platform, &answer, false).await;
-        assert_eq!(has_route(&platform), !has_instance);
+        assert_eq!(targets(&platform), [if has_instance { "503" } else { "api" }]);
+        let (_, deploy) = platform.get(&format!("/v1/deploys/{}", answer["deploy"].as_str().unwrap())).await;
+        assert_eq!(deploy.to_string().contains("`api` stays closed"), has_instance, "{deploy}");
+    }
+}
+
+#[tokio::test]
+async fn a_route_stays_closed_through_the_deploys_that_supersede_a_rollback() {
+    let platform = after([app("private", false), app("open", true)]).await;
+    assert_eq!(roll_back(&platform, json!({})).await.0, 202);
+    place(&platform, "api").await;
+    for (version, succeeds) in [("crashes", false), ("fixed", true)] {
+        let answer = accept(&platform, app(version, true)).await;
+        assert_eq!(targets(&platform), ["503"]);
+        end(&platform, &answer, succeeds).await;
+        assert_eq!(targets(&platform), [if succeeds { "api" } else { "503" }]);
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_returns_a_path_at_once_to_a_service_that_it_leaves_alone() {
+    for (has_other_code, meanwhile) in [(false, "web"), (true, "503")] {
+        let mut first = app("private", true);
+        first["hosts"][0]["routes"][0]["to"] = json!("web");
+        if has_other_code {
+            first["services"]["web"]["env"] = json!({ "VERSION": "0" });
+        }
+        let platform = after([first, app("open", true)]).await;
+        assert_eq!(roll_back(&platform, json!({})).await.0, 202);
+        assert_eq!(targets(&platform), [meanwhile]);
     }
 }
 

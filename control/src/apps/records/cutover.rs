@@ -1,13 +1,11 @@
 //! Keeps an app's previous edge ports, privacy and `[[allow]]` rules in force while a deploy still needs them.
 
-use super::undone_rules::{is_wanted, runs_any};
+use super::undone_rules::is_wanted;
 use crate::apps::host_names::{Specs, previous_specs, specs_after};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{
-    Deploy, DeployState, Placement, PlacementState, Revision, Service, ServiceChange,
-};
-use atoll_model::{AllowFrom, AllowRule, ClusterName, HostSpec, Listener, ServiceName, ServiceSpec};
+use crate::state::store::objects::{Deploy, DeployState, Placement, Revision, Service};
+use atoll_model::{AllowFrom, AllowRule, ClusterName, Listener, ServiceName, ServiceSpec};
 use std::collections::BTreeMap;
 
 /// What the records of an app's services keep from before its latest deploy.
@@ -17,36 +15,17 @@ pub(super) struct Cutover {
     wanted: Specs,
     /// The rules that admit outgoing instances, by the service that they call.
     admissions: BTreeMap<ServiceName, Vec<AllowRule>>,
-    /// What a failed or superseded deploy has started, for the services that still run it.
-    undone: Specs,
 }
 
 impl Cutover {
     pub(super) fn of(change: &Change<'_>, deploy: Option<&Deploy>) -> Self {
         let Some(deploy) = deploy else { return Self::default() };
-        let mut cutover = Self {
-            admissions: admissions(change, deploy),
-            undone: undone_specs(change, deploy),
-            ..Self::default()
-        };
+        let mut cutover = Self { admissions: admissions(change, deploy), ..Self::default() };
         if deploy.state == DeployState::Running {
             cutover.previous = previous_specs(change, &deploy.org, &deploy.app, deploy);
             cutover.wanted = specs_after(change, &deploy.org, &deploy.app, Some(deploy));
         }
         cutover
-    }
-
-    /// Removes the routes that would lead to a rollback's instances at a port that is private for them.
-    pub(super) fn withdraw_routes(&self, deploy: &Deploy, hosts: &mut [HostSpec]) {
-        let may_serve =
-            |service: &ServiceName| deploy.state == DeployState::Running || self.undone.contains_key(service);
-        for host in hosts {
-            host.routes.retain(|route| {
-                !route
-                    .targets()
-                    .any(|(service, _)| may_serve(service) && deploy.withdraws(service, route.port.as_ref()))
-            });
-        }
     }
 
     /// Turns the specification of a service into the one that is published.
@@ -55,7 +34,6 @@ impl Cutover {
         if self.previous.get(name).is_some_and(|previous| !previous.public && !previous.runs_like(spec)) {
             spec.public = false;
         }
-        spec.public &= self.undone.get(name).is_none_or(|undone| undone.public);
         // A port moves at the promotion. Before it, a failure would move it back, and strand what clients have written.
         // It moves at once if its service can't serve it any longer.
         let belongs_to_other = |specs: &Specs, listener: &Listener| {
@@ -78,25 +56,6 @@ impl Cutover {
             spec.allow.extend(missing);
         }
     }
-}
-
-/// COMPAT(3a0bc0ae): before `manifest = 2`, a failed deploy opens at once what it has closed.
-fn undone_specs(change: &Change<'_>, deploy: &Deploy) -> Specs {
-    let has_failed = deploy.state == DeployState::RolledBack;
-    let spec = |(name, revisions): (&ServiceName, &ServiceChange)| {
-        let cluster = ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: name.clone() };
-        let undone = |one: &Placement| {
-            let Revision { spec, failed, .. } = change.get(RevisionKey(&cluster, &one.revision))?;
-            // A rollback's revision is not marked as failed.
-            let is_undone = failed || (has_failed && runs_any(change, one, &revisions.to));
-            let serves = one.state == PlacementState::Run && !is_wanted(change, one);
-            (is_undone && serves && spec.network_identity).then_some(spec)
-        };
-        let is_affected = has_failed || deploy.repairs.contains(name);
-        let placements = is_affected.then(|| change.list::<Placement>(&format!("{cluster}/")))?;
-        Some((name.clone(), placements.iter().find_map(undone)?))
-    };
-    deploy.services.iter().filter_map(spec).collect()
 }
 
 /// Whether a service can have a port until it passes to another. Its new instances were not written for the port: with

@@ -1,0 +1,113 @@
+//! Keeps visitors from the private instances that a rollback starts, or that an undone deploy has left behind.
+
+use super::undone_rules::{is_wanted, runs_any};
+use crate::state::store::Change;
+use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
+use crate::state::store::objects::{App, Deploy, DeployState, Placement, PlacementState, Revision};
+use atoll_model::route::{DirectResponse, RouteSpec};
+use atoll_model::{ClusterName, HostSpec, PortName, RevisionId, ServiceName, ServiceSpec};
+use std::collections::BTreeSet;
+
+/// What is closed to visitors while the instances of undone deploys run.
+#[derive(Debug, Default)]
+pub(super) struct PrivateInstances {
+    /// The services that lose `public`.
+    services: BTreeSet<ServiceName>,
+    /// The ports that lose their routes.
+    ports: BTreeSet<(ServiceName, Option<PortName>)>,
+}
+
+impl PrivateInstances {
+    /// Looks at the deploys since the last one that has served. `latest` is the app's present one.
+    pub(super) fn of(change: &Change<'_>, latest: &Deploy) -> Self {
+        let mut found = Self::default();
+        let is_undone =
+            |deploy: &Deploy| matches!(deploy.state, DeployState::RolledBack | DeployState::Failed);
+        if !is_undone(latest) && latest.state != DeployState::Running {
+            return found;
+        }
+        let past =
+            change.get::<App>(AppKey(&latest.org, &latest.app)).map(|app| app.past).unwrap_or_default();
+        let earlier =
+            past.iter().rev().map_while(|id| change.get(DeployKey(&latest.org, id)).filter(is_undone));
+        for deploy in earlier.chain(is_undone(latest).then(|| latest.clone())) {
+            for name in deploy.services.keys() {
+                let Some(spec) = left_behind(change, &deploy, name) else { continue };
+                found.services.extend((!spec.public).then(|| name.clone()));
+                let withdrawn = deploy.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
+                found.ports.extend(withdrawn.filter(|(service, _)| service == name).cloned());
+            }
+        }
+        found
+    }
+
+    pub(super) fn withholds(&self, service: &ServiceName) -> bool {
+        self.services.contains(service)
+    }
+
+    /// Changes the routes that would lead to a private instance. `wanted` are the hosts after the deploy.
+    pub(super) fn divert(&self, deploy: &Deploy, routing: &mut [HostSpec], wanted: &[HostSpec]) {
+        let is_running = deploy.state == DeployState::Running;
+        let is_withdrawn = |route: &RouteSpec| {
+            is_running && route.targets().any(|(service, _)| deploy.withdraws(service, route.port.as_ref()))
+        };
+        let is_closed = |route: &RouteSpec| {
+            route.targets().any(|(service, _)| self.ports.contains(&(service.clone(), route.port.clone())))
+        };
+        for host in routing {
+            let alike = wanted.iter().filter(|other| other.domains == host.domains);
+            let successors = Vec::from_iter(alike.flat_map(|other| &other.routes));
+            host.routes.retain_mut(|route| {
+                if is_withdrawn(route) {
+                    let Some(next) = successors.iter().find(|next| next.matched == route.matched) else {
+                        return false;
+                    };
+                    let is_ready = next.targets().all(|(service, _)| deploy.leaves_alone(service));
+                    *route = if is_ready { (*next).clone() } else { unavailable(route) };
+                }
+                if is_closed(route) {
+                    *route = unavailable(route);
+                }
+                true
+            });
+        }
+    }
+}
+
+/// Names the services that an undone deploy has made private, and that visitors can't reach again yet.
+pub(in crate::apps) fn warnings(change: &Change<'_>, deploy: &Deploy) -> Vec<String> {
+    let warning = |name: &ServiceName| {
+        let spec = left_behind(change, deploy, name)?;
+        let was_public = spec_of(change, deploy, name, deploy.services[name].from.as_ref()?)?.public;
+        let mut withdrawn = deploy.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
+        ((was_public && !spec.public) || withdrawn.any(|(service, _)| service == name)).then(|| {
+            format!("`{name}` stays closed to visitors until the private instances of this deploy have been replaced")
+        })
+    };
+    deploy.services.keys().filter_map(warning).collect()
+}
+
+/// What a deploy has started for a service, if that still runs although it is no longer wanted.
+///
+/// COMPAT(3a0bc0ae): before `manifest = 2`, an undone deploy opens at once what it has closed.
+fn left_behind(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> Option<ServiceSpec> {
+    let revisions = deploy.services.get(name).filter(|one| one.from != one.to)?;
+    let [from, to] = [&revisions.from, &revisions.to].map(|id| spec_of(change, deploy, name, id.as_ref()?));
+    let started = to.filter(|to| to.network_identity && from.is_some_and(|from| !from.runs_like(to)))?;
+    let serves = |one: &Placement| {
+        one.state == PlacementState::Run && !is_wanted(change, one) && runs_any(change, one, &revisions.to)
+    };
+    change.list(&format!("{}/{}/{name}/", deploy.org, deploy.app)).iter().any(serves).then_some(started)
+}
+
+fn spec_of(change: &Change<'_>, deploy: &Deploy, name: &ServiceName, id: &RevisionId) -> Option<ServiceSpec> {
+    let cluster = ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: name.clone() };
+    Some(change.get::<Revision>(RevisionKey(&cluster, id))?.spec)
+}
+
+/// A route that holds the place of another, whose requests would otherwise go to a service that they are not meant for.
+fn unavailable(route: &RouteSpec) -> RouteSpec {
+    let body = "This service is being deployed.\n".to_owned();
+    let respond = Some(DirectResponse { status: 503, body, content_type: None });
+    RouteSpec { name: route.name.clone(), matched: route.matched.clone(), respond, ..RouteSpec::default() }
+}
