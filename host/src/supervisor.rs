@@ -97,6 +97,9 @@ pub(crate) struct Exit {
     /// Says that it was killed at its memory limit; empty if it was not.
     #[serde(default)]
     pub oom_kill: String,
+    /// Why the host has evicted it; empty if it has not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub eviction: String,
 }
 
 impl Exit {

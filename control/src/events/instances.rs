@@ -71,6 +71,7 @@ impl InstanceWatcher {
 fn describe(exit: &Exit) -> (EventKind, String) {
     match () {
         () if !exit.oom_kill.is_empty() => (EventKind::OomKill, format!("out of memory: {}", exit.oom_kill)),
+        () if !exit.eviction.is_empty() => (EventKind::Crash, exit.eviction.clone()),
         () if !exit.start_error.is_empty() => {
             (EventKind::Crash, format!("could not start: {}", exit.start_error))
         }

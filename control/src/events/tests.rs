@@ -29,6 +29,7 @@ fn an_instance_tells_each_failure_and_recovery_once() {
     let (mut watcher, mut world) = (InstanceWatcher::default(), World::default());
     let crash = Exit { status: 3, at_ms: 1, ..Exit::default() };
     let oom = Exit { signal: 9, at_ms: 2, oom_kill: "it needed more".to_owned(), ..Exit::default() };
+    let evicted = Exit { signal: 9, at_ms: 3, eviction: "it was evicted".to_owned(), ..Exit::default() };
     for (state, exit, expected) in [
         (State::Starting, None, &[][..]),
         (State::Healthy, None, &[]),
@@ -38,7 +39,8 @@ fn an_instance_tells_each_failure_and_recovery_once() {
         (State::Healthy, Some(&crash), &["healthy again"]),
         // It has restarted between two looks.
         (State::Healthy, Some(&oom), &["out of memory: it needed more", "healthy again"]),
-        (State::Stopped, Some(&oom), &[]),
+        (State::Healthy, Some(&evicted), &["it was evicted", "healthy again"]),
+        (State::Stopped, Some(&evicted), &[]),
     ] {
         report(&mut world, 1, ("fra1", "web"), state, exit.cloned());
         assert_eq!(messages(watcher.look(&world, 10)), expected, "{state:?}");

@@ -249,7 +249,7 @@ impl Instance {
         if !oom_kill.is_empty() && has_sandbox {
             self.append_output(format!("atoll: a process was killed: {oom_kill}\n")).await;
         }
-        if let Some(cause) = eviction {
+        if let Some(cause) = &eviction {
             self.context.storage.disk.end_eviction();
             oom_kill.clear();
             tail.push_str(&format!("\natoll: {cause}\n"));
@@ -273,6 +273,7 @@ impl Instance {
             signal: ended.signal,
             tail,
             oom_kill,
+            eviction: eviction.unwrap_or_default(),
             at_ms: clock::unix_ms(),
             ..Exit::default()
         };

@@ -103,5 +103,6 @@ fn exit(exit: &Exit) -> record::Exit {
         start_error: exit.start_error.clone(),
         oom_kill: exit.oom_kill.clone(),
         start_failure: exit.start_failure,
+        eviction: exit.eviction.clone(),
     }
 }

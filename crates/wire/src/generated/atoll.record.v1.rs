@@ -1753,6 +1753,9 @@ pub struct Exit {
     pub oom_kill: ::prost::alloc::string::String,
     #[prost(enumeration = "exit::StartFailure", tag = "7")]
     pub start_failure: i32,
+    /// Why the host has evicted it; empty if it has not, and from earlier versions.
+    #[prost(string, tag = "8")]
+    pub eviction: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Exit`.
 pub mod exit {
