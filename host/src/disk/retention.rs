@@ -3,6 +3,7 @@
 //! Each run has `ID.tar`, and `ID.json`, which is written last.
 
 mod archive;
+mod ballast;
 mod expiry;
 mod selection;
 mod trimming;
@@ -18,20 +19,20 @@ use atoll_model::{ClusterName, InstanceId, ObjectId};
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
 use atoll_process::files::{private_dir, write_atomic};
+use ballast::Spare;
 use prometheus_client::metrics::gauge::Gauge;
-use rustix::fs::{FallocateFlags, fallocate};
 use selection::SMALL_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const FOLDER: &str = "retained";
-/// Holds the room for small archives, in case that something else fills the disk.
-const BALLAST_FILE: &str = "ballast";
+/// An archive may take half of the platform's reserve, as its original is then removed. Evictions begin beyond that.
+const RESERVE_PARTS: u64 = 2;
 /// The age from which an archive without a description counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -119,13 +120,15 @@ impl Retention {
         if paths.is_empty() && others.is_empty() && losses.is_empty() {
             return Vec::new();
         }
+        let (tar, mut spare) = (self.file(&id, "tar"), None);
         if self.check_room_in(SMALL_BYTES_MAX, 8).is_err() {
-            let _absent = fs::remove_file(self.folder.join(BALLAST_FILE));
+            ballast::release(&self.folder);
+            spare = Spare::Archive.take(&tar);
         }
         paths.sort_by_key(|path| (!request.claimed_paths.contains(path), path.ends_with('/')));
-        while let Err(error) = self.write(&id, request, (paths.clone(), &others), &losses) {
-            let _absent = fs::remove_file(self.file(&id, "tar"));
+        while let Err(error) = self.write((&id, spare.as_ref()), request, (paths.clone(), &others), &losses) {
             if !trimming::give_up(request, error, (&mut paths, &mut others), &mut losses) {
+                let _absent = fs::remove_file(&tar);
                 break;
             }
         }
@@ -139,17 +142,17 @@ impl Retention {
     /// Small data is always tried: the removal of its original frees as much.
     fn admit(&self, bytes: u64, total: u64) -> io::Result<u64> {
         match total.saturating_add(bytes) {
-            next if bytes > 0 && next > SMALL_BYTES_MAX => self.check_room(next).map(|()| bytes),
+            next if bytes > 0 && next > SMALL_BYTES_MAX => {
+                self.check_room_in(next, RESERVE_PARTS).map(|()| bytes)
+            }
             _ => Ok(bytes),
         }
     }
 
     /// Allocates the ballast, unless the disk is all but full.
     pub(crate) fn allocate_ballast(&self) -> io::Result<()> {
-        self.check_room_in(2 * SMALL_BYTES_MAX, 8)?;
-        let file = File::options().create(true).append(true).open(self.folder.join(BALLAST_FILE))?;
-        // Descriptions and the ends of archives need room too.
-        Ok(fallocate(&file, FallocateFlags::empty(), 0, SMALL_BYTES_MAX + (1 << 20))?)
+        self.check_room_in(3 * SMALL_BYTES_MAX, 8)?;
+        ballast::allocate(&self.folder)
     }
 
     /// Checks that so much can be written without touching the platform's reserve.
@@ -169,24 +172,25 @@ impl Retention {
 
     fn write(
         &self,
-        id: &ObjectId,
+        (id, spare): (&ObjectId, Option<&File>),
         request: &RetentionRequest,
         (paths, others): (Vec<String>, &[&Path]),
         losses: &[String],
     ) -> Result<(), archive::PackError> {
-        let file = File::create(self.file(id, "tar"))?;
+        let mut file = spare.map_or_else(|| File::create(self.file(id, "tar")), File::try_clone)?;
+        file.rewind()?;
         archive::pack(
             &request.folders,
             &Vec::from_iter(paths.iter().map(Path::new).chain(others.iter().copied())),
             &file,
         )?;
-        file.sync_all()?;
+        let bytes = ballast::finish(&file)?;
         self.describe(&RetainedArchive {
             id: id.clone(),
             cluster: request.cluster.clone(),
             instance: request.instance.clone(),
             ended_ms: unix_ms(),
-            bytes: file.metadata()?.len(),
+            bytes,
             paths,
             adopted_paths: Vec::new(),
             losses: losses.to_vec(),
@@ -244,7 +248,14 @@ impl Retention {
 
     fn describe(&self, archive: &RetainedArchive) -> io::Result<()> {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        write_atomic(&self.file(&archive.id, "json"), &serde_json::to_vec(archive)?, 0o600)
+        let (path, text) = (self.file(&archive.id, "json"), serde_json::to_vec(archive)?);
+        write_atomic(&path, &text, 0o600).or_else(|error| {
+            let draft = self.folder.join("draft");
+            let mut file = Spare::Description.take(&draft).ok_or(error)?;
+            file.write_all(&text)?;
+            ballast::finish(&file)?;
+            fs::rename(draft, path)
+        })
     }
 
     fn file(&self, id: &ObjectId, ending: &str) -> PathBuf {

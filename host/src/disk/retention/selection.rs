@@ -26,7 +26,7 @@ pub(super) struct Candidate {
 /// The space for an archive.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
-    /// The free space beyond the platform's reserve. It is negative within that.
+    /// The free space beyond the part of the platform's reserve that archives leave. It is negative within that.
     pub free_bytes: i128,
     /// The size of the data that new volumes wait for.
     pub claimed_bytes: u64,

@@ -18,7 +18,9 @@ use std::path::{Path, PathBuf};
 pub(super) fn trim(request: &RetentionRequest, destination: &Path) -> (Vec<Candidate>, Vec<String>) {
     let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
     let (mut files, folder_bytes) = candidates(request, &claimed);
-    let beyond_reserve = |space: DiskSpace| i128::from(space.free_bytes) - i128::from(space.reserve_bytes());
+    let beyond_reserve = |space: DiskSpace| {
+        i128::from(space.free_bytes) - i128::from(space.reserve_bytes() / super::RESERVE_PARTS)
+    };
     let free_bytes = || DiskSpace::of(destination).map_or(0, beyond_reserve);
     if request.is_eviction || free_bytes() < UNCLAIMED_BYTES_MAX.into() {
         let data = request.data_paths.iter().chain(&request.other_files).map(Path::new);
