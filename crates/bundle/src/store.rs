@@ -154,6 +154,12 @@ impl Store {
         Ok(digest)
     }
 
+    /// The space that it leaves free on its disk.
+    #[must_use]
+    pub const fn keep_free(&self) -> u64 {
+        self.keep_free
+    }
+
     /// Checks whether the disk has room for `bytes` more, besides what is kept free.
     pub fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         self.check_free(self.keep_free.saturating_add(bytes))

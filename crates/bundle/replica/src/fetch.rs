@@ -72,7 +72,10 @@ impl Bundles {
         let (lists, role) = (Arc::clone(&self.lists), self.role);
         let keep = move || {
             let text = list.text();
-            lists.put(text.as_bytes()).map(|_| ()).map_err(|error| not_kept(role, &error, text.len() as u64))
+            lists
+                .put(text.as_bytes())
+                .map(|_| ())
+                .map_err(|error| not_kept(role, &error, text.len() as u64, lists.keep_free()))
         };
         tokio::task::spawn_blocking(keep)
             .await
@@ -99,7 +102,12 @@ impl Bundles {
             Ok(false) => {
                 fed.and_then(|()| Err(FetchError::Refused("its files did not arrive whole".to_owned())))
             }
-            Err(error) => Err(not_kept(self.role, &error, missing.iter().map(|(_, bytes)| bytes).sum())),
+            Err(error) => Err(not_kept(
+                self.role,
+                &error,
+                missing.iter().map(|(_, bytes)| bytes).sum(),
+                self.contents.keep_free(),
+            )),
         }
     }
 
@@ -156,9 +164,9 @@ fn write(
     Ok(true)
 }
 
-fn not_kept(role: &str, error: &StoreError, bytes: u64) -> FetchError {
+fn not_kept(role: &str, error: &StoreError, bytes: u64, keep_free: u64) -> FetchError {
     FetchError::Refused(match error {
-        StoreError::Full => no_room(role, bytes),
+        StoreError::Full => no_room(role, bytes, keep_free),
         StoreError::Mismatch { .. } | StoreError::TooLarge(_) => {
             "control sent another content than it announced; its disk may be damaged".to_owned()
         }

@@ -147,7 +147,9 @@ impl Bundles {
                 Err(UnpackError::Content(path)) if tries < TRIES => {
                     tracing::warn!(%cluster, bundle = %digest, path, "a kept content is damaged or gone: fetched again");
                 }
-                Err(UnpackError::Full(bytes)) => return Err(no_room(self.role, bytes)),
+                Err(UnpackError::Full(bytes)) => {
+                    return Err(no_room(self.role, bytes, self.contents.keep_free()));
+                }
                 Err(error) => return Err(format!("the files could not be unpacked: {error}")),
             }
         }
@@ -203,7 +205,7 @@ impl Bundles {
         let _place = self.places.acquire(cluster.org.as_str()).await;
         let bytes = missing.iter().map(|(_, bytes)| bytes).sum();
         if let Err(StoreError::Full) = self.contents.check_room(bytes) {
-            return Err(FetchError::Refused(no_room(self.role, bytes)));
+            return Err(FetchError::Refused(no_room(self.role, bytes, self.contents.keep_free())));
         }
         let count = missing.len() as u64;
         self.fetch_contents(fetch::BundleRequest { cluster, digest, bundle }, missing, say).await?;
@@ -281,6 +283,9 @@ async fn saying<T>(say: &ProgressReporter, unpacking: impl Future<Output = T>) -
     }
 }
 
-fn no_room(role: &str, bytes: u64) -> String {
-    format!("this {role}'s disk has no room for the service's files ({} MiB)", bytes.div_ceil(1 << 20))
+fn no_room(role: &str, bytes: u64, keep_free: u64) -> String {
+    let [needed, kept] = [bytes, keep_free].map(|bytes| bytes.div_ceil(1 << 20));
+    format!(
+        "this {role}'s disk has no room for the service's files ({needed} MiB) beside the {kept} MiB that it keeps free"
+    )
 }
