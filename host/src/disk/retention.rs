@@ -95,7 +95,51 @@ impl Retention {
             return Vec::new();
         }
         let _fails_again_when_written = private_dir(&self.folder).is_err();
-        let (others, mut losses) = trimming::trim(request, &self.folder);
+        let mut losses = Vec::new();
+        let (mut paths, mut others) = self.choose(request, SMALL_BYTES_MAX, &mut losses);
+        if paths.is_empty() && others.is_empty() && losses.is_empty() {
+            return Vec::new();
+        }
+        let (tar, mut spare) = (self.file(&id, "tar"), None);
+        if self.check_room_in(SMALL_BYTES_MAX, 8).is_err() {
+            ballast::release(&self.folder);
+            spare = Spare::Archive.take(&tar);
+        }
+        let write = |paths: &[String], others: &[&Path], losses: &[String]| {
+            self.write((&id, spare.as_ref()), request, (paths.to_vec(), others), losses)
+        };
+        let mut result = write(&paths, &Vec::from_iter(others.iter().map(PathBuf::as_path)), &losses);
+        if spare.is_some()
+            && result.as_ref().is_err_and(|error| error.cause.kind() == io::ErrorKind::StorageFull)
+        {
+            // Another program has taken the ballast's room, so only the spare file is certain. Headers need some of it.
+            (paths, others) = self.choose(request, Spare::Archive.bytes() - (64 << 10), &mut losses);
+            result = write(&paths, &Vec::from_iter(others.iter().map(PathBuf::as_path)), &losses);
+        }
+        let mut others = Vec::from_iter(others.iter().map(PathBuf::as_path));
+        while let Err(error) = result {
+            if !trimming::give_up(request, error, (&mut paths, &mut others), &mut losses) {
+                let _absent = fs::remove_file(&tar);
+                break;
+            }
+            result = write(&paths, &others, &losses);
+        }
+        let names = Some(paths.join("`, `")).filter(|names| !names.is_empty());
+        losses.extend(
+            names.map(|names| format!("`{names}` is retained for three days: `atoll volumes download {id}`")),
+        );
+        losses
+    }
+
+    /// Removes what does not fit. Returns the paths of the remaining data, the most valuable first, and the other files.
+    fn choose(
+        &self,
+        request: &RetentionRequest,
+        assured_bytes: u64,
+        losses: &mut Vec<String>,
+    ) -> (Vec<String>, Vec<PathBuf>) {
+        let (others, lost) = trimming::trim(request, &self.folder, assured_bytes);
+        losses.extend(lost);
         let (mut paths, mut total, mut seen) = (Vec::<String>::new(), 0, BTreeSet::new());
         for path in request.claimed_paths.iter().chain(&request.data_paths) {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
@@ -110,33 +154,15 @@ impl Retention {
                 Err(cause) => losses.push(trimming::loss(path, &paths, cause)),
             }
         }
-        let mut others = match self.admit(others.iter().map(|file| file.bytes).sum(), total) {
-            Ok(_) => Vec::from_iter(others.iter().map(|file| file.path.as_path())),
+        let others = match self.admit(others.iter().map(|file| file.bytes).sum(), total) {
+            Ok(_) => Vec::from_iter(others.into_iter().map(|file| file.path)),
             Err(cause) => {
                 losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
                 Vec::new()
             }
         };
-        if paths.is_empty() && others.is_empty() && losses.is_empty() {
-            return Vec::new();
-        }
-        let (tar, mut spare) = (self.file(&id, "tar"), None);
-        if self.check_room_in(SMALL_BYTES_MAX, 8).is_err() {
-            ballast::release(&self.folder);
-            spare = Spare::Archive.take(&tar);
-        }
         paths.sort_by_key(|path| (!request.claimed_paths.contains(path), path.ends_with('/')));
-        while let Err(error) = self.write((&id, spare.as_ref()), request, (paths.clone(), &others), &losses) {
-            if !trimming::give_up(request, error, (&mut paths, &mut others), &mut losses) {
-                let _absent = fs::remove_file(&tar);
-                break;
-            }
-        }
-        let names = Some(paths.join("`, `")).filter(|names| !names.is_empty());
-        losses.extend(
-            names.map(|names| format!("`{names}` is retained for three days: `atoll volumes download {id}`")),
-        );
-        losses
+        (paths, others)
     }
 
     /// Small data is always tried: the removal of its original frees as much.

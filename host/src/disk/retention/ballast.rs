@@ -22,7 +22,7 @@ pub(super) enum Spare {
 }
 
 impl Spare {
-    const fn bytes(self) -> u64 {
+    pub(super) const fn bytes(self) -> u64 {
         match self {
             Self::Archive => 2 << 20,
             Self::Description => 64 << 10,

@@ -2,10 +2,11 @@
 
 use super::RetainedArchive;
 use atoll_model::ObjectId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Control remembers removed instances for as long.
 pub(crate) const RETENTION_MS: u64 = 3 * 24 * 3_600_000;
+/// A service's archives, apart from the last one with data of each earlier instance.
 const OF_SERVICE_MAX: usize = 8;
 /// A new volume may still wait for an archive of this age.
 const HANDOVER_MS: u64 = 600_000;
@@ -20,7 +21,13 @@ pub(super) fn select(mut kept: Vec<RetainedArchive>, bytes_max: u64, now_ms: u64
     kept.into_iter().for_each(|archive| services.entry(archive.cluster.clone()).or_default().push(archive));
     let mut orgs = BTreeMap::<_, Vec<_>>::new();
     for (cluster, mut archives) in services {
-        let newest = archives.pop();
+        let mut newest = Vec::from_iter(archives.pop());
+        // Each instance has its own data. The last archive of each stays, so that none pushes out its neighbour's.
+        let mut instances = BTreeSet::from_iter(newest.iter().map(|archive| archive.instance.clone()));
+        archives.reverse();
+        newest.extend(
+            archives.extract_if(.., |one| !one.paths.is_empty() && instances.insert(one.instance.clone())),
+        );
         // The smallest go first, so that the empty databases of a crash loop don't push out the one with the data.
         archives.sort_by_key(|archive| {
             (archive.paths.is_empty(), std::cmp::Reverse(archive.bytes), archive.ended_ms)
@@ -69,6 +76,21 @@ mod tests {
     fn a_crash_loop_leaves_the_first_archive() {
         let archives = Vec::from_iter((0..10).map(|time| ("a", time, 1)));
         assert_eq!(removed(&archives, 100, 10), [7, 8]);
+    }
+
+    #[test]
+    fn every_instance_keeps_its_last_data() {
+        let archive = |number| RetainedArchive {
+            id: ObjectId::from_parts(number, 0),
+            cluster: "a/shop/web".parse().unwrap(),
+            instance: InstanceId::from_parts(number, 0),
+            ended_ms: number,
+            bytes: 1,
+            paths: vec!["a.db".to_owned()],
+            adopted_paths: Vec::new(),
+            losses: Vec::new(),
+        };
+        assert_eq!(select((0..24).map(archive).collect(), 100 << 20, 24), []);
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(super) struct Candidate {
 pub(super) struct Room {
     /// The free space beyond the part of the platform's reserve that archives leave. It is negative within that.
     pub free_bytes: i128,
+    /// What fits however little is free.
+    pub assured_bytes: u64,
     /// The size of the data that new volumes wait for.
     pub claimed_bytes: u64,
     /// The size of the folders and links among the other data.
@@ -54,7 +56,7 @@ pub(super) fn select(mut files: Vec<Candidate>, room: Room) -> (Vec<Candidate>, 
         let (next, rest) = (total.saturating_add(file.bytes), free_bytes - i128::from(file.allocated_bytes));
         let needed = next.saturating_add(if file.is_database() { 0 } else { room.folder_bytes });
         let fits = group.saturating_add(file.bytes) <= limit
-            && (needed <= SMALL_BYTES_MAX || i128::from(needed) <= rest);
+            && (needed <= room.assured_bytes || i128::from(needed) <= rest);
         if fits {
             (*group, total, free_bytes) = (*group + file.bytes, next, rest);
         }
@@ -74,8 +76,15 @@ mod tests {
             bytes: size << 20,
             allocated_bytes: size << 20,
         });
-        let (kept, _) =
-            select(files.collect(), Room { free_bytes: free << 20, claimed_bytes: 0, folder_bytes: 0 });
+        let (kept, _) = select(
+            files.collect(),
+            Room {
+                free_bytes: free << 20,
+                assured_bytes: SMALL_BYTES_MAX,
+                claimed_bytes: 0,
+                folder_bytes: 0,
+            },
+        );
         Vec::from_iter(kept.iter().map(|file| file.path.display().to_string())).join(" ")
     }
 

@@ -15,7 +15,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Leaves as much of the data as `destination` has room for. Returns the other files that fit, and a line for each loss.
-pub(super) fn trim(request: &RetentionRequest, destination: &Path) -> (Vec<Candidate>, Vec<String>) {
+pub(super) fn trim(
+    request: &RetentionRequest,
+    destination: &Path,
+    assured_bytes: u64,
+) -> (Vec<Candidate>, Vec<String>) {
     let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
     let (mut files, folder_bytes) = candidates(request, &claimed);
     let beyond_reserve = |space: DiskSpace| {
@@ -37,7 +41,7 @@ pub(super) fn trim(request: &RetentionRequest, destination: &Path) -> (Vec<Candi
     }
     let sizes = claimed.iter().filter_map(|path| measure(&request.folders, path).ok());
     let claimed_bytes = sizes.fold(0, |sum: u64, usage| sum.saturating_add(usage.bytes));
-    let room = Room { free_bytes: free_bytes(), claimed_bytes, folder_bytes };
+    let room = Room { free_bytes: free_bytes(), assured_bytes, claimed_bytes, folder_bytes };
     let (mut kept, lost) = select(files, room);
     let removed = BTreeSet::from_iter(lost.iter().map(|file| file.path.as_path()));
     if !removed.is_empty() {
