@@ -9,6 +9,7 @@ pub(crate) mod aliases;
 pub(crate) mod builds;
 pub(crate) mod cancel;
 pub(crate) mod capacity;
+mod checkpoints;
 pub(crate) mod ci;
 pub(crate) mod closed_ports;
 mod databases;
@@ -38,6 +39,7 @@ pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;
 pub(crate) mod previous_secrets;
+mod public_ports;
 pub(crate) mod purges;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
@@ -309,11 +311,11 @@ pub(crate) fn fail(
     if undo {
         undo::undo(change, &deploy, context.now_ms)?;
         deploy.warnings = volume_warnings::of_undo(change, &deploy);
-        deploy.warnings.extend(records::private_instances::warnings(change, &deploy));
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };
     deploy.state_ms = context.now_ms;
     (deploy.cause, deploy.output) = (Some(cause), output);
+    deploy.warnings.extend(records::private_instances::warnings(change, &deploy));
     change.put(&deploy)?;
     if undo {
         records::publish(change, context, &deploy.org, &deploy.app)?;

@@ -47,6 +47,7 @@ pub(super) async fn cancel(of: Option<String>, global: &Global) -> Outcome {
         "the deploy of {} is cancelled; what ran before it keeps running, or starts again if the deploy had stopped it",
         out::harmless(&app)
     ));
+    super::warnings::note_of_deploy(&api, answer["deploy"].as_str().unwrap_or_default()).await;
     super::warnings::note_after_deploy(&api, &app, atoll_os::clock::unix_ms()).await;
     if global.output == Format::Json {
         out::json(&answer);

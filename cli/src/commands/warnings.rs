@@ -6,6 +6,7 @@ use crate::out;
 use atoll_api_types::apps::{AppStatus, InstanceView};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::Cause;
+use atoll_api_types::deploys::DeployStatus;
 use atoll_api_types::jobs::JobView;
 use atoll_api_types::states::InstanceState;
 use atoll_model::release::Strategy;
@@ -27,6 +28,13 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
     // The deploy has ended, whatever becomes of this.
     if let Ok(status) = api.get_as(&format!("/v1/status/{}", encode(app))).await {
         of_status(&status, since_ms, unix_ms()).iter().for_each(|line| out::note(line));
+    }
+}
+
+/// Prints the warnings of a deploy that has ended.
+pub(super) async fn note_of_deploy(api: &Api, id: &str) {
+    if let Ok(status) = api.get_as::<DeployStatus>(&format!("/v1/deploys/{}", encode(id))).await {
+        note_warnings(&status.warnings);
     }
 }
 

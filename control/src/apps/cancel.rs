@@ -30,7 +30,6 @@ pub(crate) fn accept_cancel(
     }
     undo(change, &running, context.now_ms)?;
     running.warnings = volume_warnings::of_undo(change, &running);
-    running.warnings.extend(records::private_instances::warnings(change, &running));
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
     running.state = DeployState::RolledBack;
     running.state_ms = context.now_ms;
@@ -39,6 +38,7 @@ pub(crate) fn accept_cancel(
         message: format!("{} cancelled it", caller.name),
         ..Cause::default()
     });
+    running.warnings.extend(records::private_instances::warnings(change, &running));
     change.put(&running)?;
     records::publish(change, context, org, app)?;
     previous_secrets::unstage(change, &running)?;

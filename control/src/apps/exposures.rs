@@ -3,15 +3,15 @@
 mod transition;
 
 use super::effect::starts_release;
-use super::history;
+use super::public_ports::Side;
 use super::records::target_of;
 use super::routes::hosts_of;
 use crate::state::store::Change;
-use crate::state::store::objects::{Checkpoint, Revision, Service};
+use crate::state::store::objects::Service;
 use atoll_model::app::{CompiledApp, host_labels};
-use atoll_model::{ClusterName, HostSpec, OrgName, PortName, ServiceName, ServiceSpec};
+use atoll_model::{OrgName, PortName, ServiceName};
 use std::collections::BTreeMap;
-use transition::{Side, Transition, describe};
+use transition::Transition;
 
 /// Describes each exposure that a deploy would cause, and how to avoid it. With `only`, just that service is deployed.
 pub(crate) fn of_deploy(
@@ -60,33 +60,6 @@ pub(super) fn withdrawn_ports(
 /// Describes the exposures that a rollback of the whole app has left after [`withdrawn_ports`].
 pub(super) fn of_rollback(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
     transitions(change, org, app, |_, transition| transition.crossed_port()).into_iter().flatten().collect()
-}
-
-/// Describes a port that edges lead to by `spec` and `hosts`, although it was private whenever `revision` ran. A revision
-/// that the app's history does not have is not judged.
-pub(super) fn never_public(
-    change: &Change<'_>,
-    revision: &Revision,
-    (spec, hosts): (&ServiceSpec, &[HostSpec]),
-) -> Option<String> {
-    let ClusterName { org, app, service: name } = &revision.cluster;
-    let mut alike = change.list::<Revision>(&format!("{}/", revision.cluster));
-    alike.retain(|other| other.spec.runs_like(&revision.spec));
-    let public_ports = |checkpoint: &Checkpoint| {
-        let ran = alike.iter().find(|one| checkpoint.services.get(name) == Some(&one.id))?;
-        Some(Side { spec: &ran.spec, hosts: &checkpoint.hosts }.public_ports(name))
-    };
-    let former = Vec::from_iter(history::checkpoints(change, org, app).iter().filter_map(public_ports));
-    let is_private = |port: &Option<PortName>| {
-        Side { spec: &revision.spec, hosts }.has(port.as_ref())
-            && former.iter().all(|ports| !ports.contains(port))
-    };
-    let port = Side { spec, hosts }
-        .public_ports(name)
-        .into_iter()
-        .filter(|_| !former.is_empty())
-        .find(is_private)?;
-    Some(describe(name, port.as_ref()))
 }
 
 /// Judges each service that gets other instances on the way to `app`.

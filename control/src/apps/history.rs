@@ -5,6 +5,9 @@ mod migration;
 
 pub(super) use migration::migrate;
 
+pub(super) use super::checkpoints::checkpoints;
+
+use super::checkpoints::ids;
 use super::filters::edge_rules;
 use super::object_id;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -51,11 +54,6 @@ pub(super) fn is_intermediate(change: &Change<'_>, org: &OrgName, app: &AppName)
     deploys.find(|deploy| deploy.state == DeployState::Done).is_some_and(|deploy| deploy.is_intermediate)
 }
 
-/// The app's checkpoints, oldest first.
-pub(super) fn checkpoints(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<Checkpoint> {
-    ids(change, org, app).iter().filter_map(|id| change.get_raw(&Checkpoint::tail(org, app, id))).collect()
-}
-
 /// The app before the deploy that began a release, if that deploy changed the domains' settings and these still apply:
 /// all of them, or its filters and authentication.
 pub(crate) fn with_other_hosts(
@@ -95,10 +93,6 @@ pub(super) fn before_last_deploy(
 ) -> Option<Checkpoint> {
     with_other_hosts(change, org, app, release)
         .filter(|before| checkpoints(change, org, app).last() == Some(before))
-}
-
-fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {
-    change.get::<App>(AppKey(org, app)).and_then(|stored| stored.history).unwrap_or_default()
 }
 
 /// Stores a checkpoint. Returns the history that ends with it, for the deploy that replaces this state.

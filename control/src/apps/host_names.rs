@@ -120,8 +120,9 @@ impl HostNames {
             return Self(by_name(specs));
         };
         let wanted = by_name(&specs_after(change, org, app, Some(deploy)));
+        let is_public = |(_, service): &(String, ServiceName)| specs.get(service).is_some_and(|it| it.public);
         if !is_running(deploy) {
-            return Self(wanted);
+            return Self(wanted.into_iter().filter(is_public).collect());
         }
         let mut previous = by_name(&previous_specs(change, org, app, deploy));
         previous.retain(|domain, service| {
@@ -129,7 +130,6 @@ impl HostNames {
                 wanted.get(domain).is_some_and(|next| next != service) && !deploy.withdraws(service, None);
             specs.get(service).is_some_and(|spec| spec.public || (has_successor && spec.protocol.is_http()))
         });
-        let is_public = |(_, service): &(String, ServiceName)| specs.get(service).is_some_and(|it| it.public);
         Self(wanted.into_iter().filter(is_public).chain(previous).collect())
     }
 

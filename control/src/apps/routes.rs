@@ -1,6 +1,6 @@
 //! Publishes the routes of an app: with the services that they lead to, and the revisions that they select.
 
-use super::exposures;
+use super::public_ports;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, DeployState, Revision, Service};
 use crate::state::store::seal::random;
@@ -155,8 +155,9 @@ pub(crate) fn keep_selected(
     // A visitor chooses among these revisions, so none may stay that was private where the service is public now.
     let was_private = |id: &RevisionId| {
         let revision = change.get::<Revision>(RevisionKey(&service.cluster, id));
-        revision
-            .is_some_and(|revision| exposures::never_public(change, &revision, (spec, &hosts.now)).is_some())
+        revision.is_some_and(|revision| {
+            public_ports::never_public(change, &revision, (spec, &hosts.now)).is_some()
+        })
     };
     service.pages.retain(|pages| pages.until_ms > now_ms && !was_private(&pages.revision));
     let selectors = hosts.targets().filter(|(name, _)| **name == service.cluster.service);

@@ -7,7 +7,7 @@ use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
-use atoll_model::{ClusterName, HostSpec, OrgName, Protocol, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, HostSpec, OrgName, Protocol, Selector, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings for a deploy of `app`. With `only`, just that service is deployed.
@@ -42,6 +42,7 @@ pub(crate) fn of_deploy(
         let separate = separate_releases(&replaced).filter(|_| stored.hosts == app.hosts);
         warnings.extend(missing_authorizers(change, org, app).into_iter().chain(separate));
         warnings.extend(super::aliases::move_warnings(change, org, app));
+        warnings.extend(stopped_selections(change, org, app));
         warnings.extend(super::interruptions::of_deploy(change, org, app));
         if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
             warnings.extend(new_external_route(&stored, app));
@@ -138,6 +139,24 @@ fn new_external_route(stored: &App, app: &CompiledApp) -> Option<String> {
         "the release notices a hang of the external service `{service}` only by its timeouts: keep the route's \
          `timeout.headers` shorter than a step and than clients wait, or use `promote = \"manual\"` and try the route"
     ))
+}
+
+/// A deploy does not wait for an earlier revision that its routes select, and a split falls back to any other one.
+fn stopped_selections(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> BTreeSet<String> {
+    let targets = app.hosts.iter().flat_map(|host| &host.routes).flat_map(RouteSpec::targets);
+    let warning = |(name, select): (&ServiceName, Option<&Selector>)| {
+        let select =
+            select.filter(|select| app.services.get(name).is_some_and(|it| !select.selects(&it.labels)))?;
+        let service = change.get_raw::<Service>(&format!("{org}/{}/{name}", app.app))?;
+        let selected = super::routes::selected_by(change, &service.cluster, select);
+        let runs = |one: &Revision| service.target.iter().chain(&service.kept).any(|id| *id == one.id);
+        let number = selected.first().filter(|_| !selected.iter().any(runs))?.number;
+        Some(format!(
+            "a route selects revision {number} of `{name}`, which must start first: until then, other revisions can get \
+             its requests"
+        ))
+    };
+    targets.filter_map(warning).collect()
 }
 
 /// A release publishes its service as the present revision has it.

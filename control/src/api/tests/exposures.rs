@@ -145,6 +145,14 @@ async fn an_undone_deploy_opens_its_service_again_once_its_instances_are_gone() 
             _ => drop(accept(&platform, app("1", false)).await),
         }
         assert_eq!(hosts(&platform).is_empty(), has_instance, "{ending}");
+        if ending != "superseded" {
+            end(&platform, &accept(&platform, app("2", false)).await, true).await;
+            assert_eq!(
+                hosts(&platform).is_empty(),
+                has_instance,
+                "a deploy of `api` after one that {ending}"
+            );
+        }
     }
 }
 
@@ -173,5 +181,23 @@ async fn only_a_revision_that_was_public_is_kept_for_open_pages() {
         let platform = after(deploys.iter().copied().map(with_pages)).await;
         let api = platform.store.read(|store| store.get_raw::<Service>("default/shop/api")).unwrap();
         assert_eq!(api.pages.len(), kept, "{deploys:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_route_to_a_revision_that_must_start_first_gets_a_warning() {
+    let labelled = |version: &str, is_routed| {
+        let mut app = app(version, is_routed);
+        app["services"]["api"]["labels"] = json!({ "version": version });
+        if is_routed {
+            app["hosts"][0]["routes"][0]["select"] = json!("version = v1");
+        }
+        app
+    };
+    let platform = after([labelled("v1", true)]).await;
+    for (is_routed, is_warned) in [(true, false), (false, false), (true, true)] {
+        let answer = accept(&platform, labelled("v2", is_routed)).await;
+        assert_eq!(answer.to_string().contains("which must start first"), is_warned, "{answer}");
+        end(&platform, &answer, true).await;
     }
 }

@@ -2,18 +2,8 @@
 //!
 //! Edges choose a port by its name, and the instances of both revisions serve it until the deploy ends.
 
-use atoll_model::{HostSpec, PortName, ServiceName, ServiceSpec};
-use std::collections::BTreeSet;
-
-/// Ports of a service by name. `None` is its main port.
-type Ports = BTreeSet<Option<PortName>>;
-
-/// A service before or after a deploy, with the hosts of its app.
-#[derive(Clone, Copy)]
-pub(super) struct Side<'a> {
-    pub spec: &'a ServiceSpec,
-    pub hosts: &'a [HostSpec],
-}
+use crate::apps::public_ports::{Ports, Side, describe};
+use atoll_model::ServiceName;
 
 /// What a deploy does to a service that gets other instances.
 #[derive(Clone, Copy)]
@@ -25,34 +15,6 @@ pub(super) struct Transition<'a> {
     pub is_release: bool,
     /// Whether the service's host name passes to another, and so stays open until the deploy's instances serve.
     pub passes_host_name: bool,
-}
-
-impl Side<'_> {
-    fn routed_ports(self, name: &ServiceName) -> Ports {
-        let routes = self.hosts.iter().flat_map(|host| &host.routes);
-        let routed = routes.filter(|route| route.targets().any(|(service, _)| service == name));
-        routed.map(|route| route.port.clone()).collect()
-    }
-
-    pub(super) fn public_ports(self, name: &ServiceName) -> Ports {
-        let listened = self.spec.listeners.iter().map(|listener| listener.target_port.clone());
-        self.routed_ports(name).into_iter().chain(listened).chain(self.spec.public.then_some(None)).collect()
-    }
-
-    pub(super) fn has(self, port: Option<&PortName>) -> bool {
-        port.is_none_or(|port| self.spec.ports.contains_key(port))
-    }
-
-    fn number(self, port: Option<&PortName>) -> Option<u16> {
-        match port {
-            Some(port) => self.spec.ports.get(port).map(|named| named.port),
-            None => self.spec.fixed_port(),
-        }
-    }
-
-    fn declares(self, number: u16) -> bool {
-        self.spec.fixed_port() == Some(number) || self.spec.ports.values().any(|named| named.port == number)
-    }
 }
 
 impl Transition<'_> {
@@ -125,13 +87,6 @@ impl Transition<'_> {
              the wrong one. Leave its routes and edge ports as they are in the deploy that changes the numbers; or \
              close them first, and open the new ones afterwards"
         ))
-    }
-}
-
-pub(super) fn describe(service: &ServiceName, port: Option<&PortName>) -> String {
-    match port {
-        Some(port) => format!("the port `{port}` of `{service}`"),
-        None => format!("the main port of `{service}`"),
     }
 }
 

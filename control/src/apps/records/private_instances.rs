@@ -3,7 +3,7 @@
 use super::undone_rules::{is_wanted, runs_any};
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
-use crate::state::store::objects::{App, Deploy, DeployState, Placement, PlacementState, Revision};
+use crate::state::store::objects::{App, Deploy, DeployState, Placement, PlacementState, Revision, Service};
 use atoll_model::route::{DirectResponse, RouteSpec};
 use atoll_model::{ClusterName, HostSpec, PortName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
@@ -18,27 +18,35 @@ pub(super) struct PrivateInstances {
 }
 
 impl PrivateInstances {
-    /// Looks at the deploys since the last one that has served. `latest` is the app's present one.
+    /// Looks at the deploys since the last one that has replaced each service. `latest` is the app's present one.
     pub(super) fn of(change: &Change<'_>, latest: &Deploy) -> Self {
         let mut found = Self::default();
-        let is_undone =
-            |deploy: &Deploy| matches!(deploy.state, DeployState::RolledBack | DeployState::Failed);
-        if !is_undone(latest) && latest.state != DeployState::Running {
-            return found;
-        }
         let past =
             change.get::<App>(AppKey(&latest.org, &latest.app)).map(|app| app.past).unwrap_or_default();
-        let earlier =
-            past.iter().rev().map_while(|id| change.get(DeployKey(&latest.org, id)).filter(is_undone));
-        for deploy in earlier.chain(is_undone(latest).then(|| latest.clone())) {
-            for name in deploy.services.keys() {
-                let Some(spec) = left_behind(change, &deploy, name) else { continue };
-                found.services.extend((!spec.public).then(|| name.clone()));
-                let withdrawn = deploy.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
-                found.ports.extend(withdrawn.filter(|(service, _)| service == name).cloned());
+        let earlier = past.iter().rev().filter_map(|id| change.get::<Deploy>(DeployKey(&latest.org, id)));
+        let mut replaced = BTreeSet::new();
+        for deploy in [latest.clone()].into_iter().chain(earlier) {
+            for (name, revisions) in &deploy.services {
+                match deploy.state {
+                    _ if replaced.contains(name) => {}
+                    DeployState::Running => {}
+                    DeployState::Serving | DeployState::Done => {
+                        if revisions.from != revisions.to || deploy.repairs.contains(name) {
+                            replaced.insert(name.clone());
+                        }
+                    }
+                    DeployState::RolledBack | DeployState::Failed => found.add(change, &deploy, name),
+                }
             }
         }
         found
+    }
+
+    fn add(&mut self, change: &Change<'_>, undone: &Deploy, name: &ServiceName) {
+        let Some(spec) = left_behind(change, undone, name) else { return };
+        self.services.extend((!spec.public).then(|| name.clone()));
+        let withdrawn = undone.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
+        self.ports.extend(withdrawn.filter(|(service, _)| service == name).cloned());
     }
 
     pub(super) fn withholds(&self, service: &ServiceName) -> bool {
@@ -74,17 +82,19 @@ impl PrivateInstances {
     }
 }
 
-/// Names the services that an undone deploy has made private, and that visitors can't reach again yet.
-pub(in crate::apps) fn warnings(change: &Change<'_>, deploy: &Deploy) -> Vec<String> {
-    let warning = |name: &ServiceName| {
-        let spec = left_behind(change, deploy, name)?;
-        let was_public = spec_of(change, deploy, name, deploy.services[name].from.as_ref()?)?.public;
-        let mut withdrawn = deploy.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
-        ((was_public && !spec.public) || withdrawn.any(|(service, _)| service == name)).then(|| {
-            format!("`{name}` stays closed to visitors until the private instances of this deploy have been replaced")
-        })
-    };
-    deploy.services.keys().filter_map(warning).collect()
+/// Names the services that visitors can't reach again yet, after a deploy has been undone.
+pub(in crate::apps) fn warnings(change: &Change<'_>, undone: &Deploy) -> Vec<String> {
+    let PrivateInstances { mut services, ports } = PrivateInstances::of(change, undone);
+    services.retain(|name| {
+        let service = change.get_raw::<Service>(&format!("{}/{}/{name}", undone.org, undone.app));
+        service
+            .and_then(|service| spec_of(change, undone, name, &service.target?))
+            .is_some_and(|spec| spec.public)
+    });
+    services.extend(ports.into_iter().map(|(service, _)| service));
+    let warning =
+        |name| format!("`{name}` stays closed to visitors until its private instances have been replaced");
+    services.iter().map(warning).collect()
 }
 
 /// What a deploy has started for a service, if that still runs although it is no longer wanted.

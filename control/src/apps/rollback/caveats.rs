@@ -5,7 +5,7 @@ use crate::apps::host_names::is_manifest_2;
 use crate::apps::records::target_of;
 use crate::apps::rejection::DeployRejection;
 use crate::apps::variables;
-use crate::apps::{exposures, rule_warnings};
+use crate::apps::{exposures, public_ports, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret, Service};
@@ -100,7 +100,7 @@ fn check_exposure(
     };
     let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
     let is_replaced = target.is_none_or(|target| !target.spec.runs_like(&revision.spec));
-    let port = exposures::never_public(change, revision, (&revision.spec, &app.hosts));
+    let port = public_ports::never_public(change, revision, (&revision.spec, &app.hosts));
     let Some(port) = port.filter(|_| is_replaced) else { return Ok(Vec::new()) };
     let why = format!(
         "a route leads visitors to {port}, which was private while revision {} ran. Remove the route first, or roll \
