@@ -11,7 +11,7 @@ mod trimming;
 pub(crate) use expiry::RETENTION_MS;
 
 use super::ephemeral_data::with_journals;
-use super::writable::{WritableFolder, measure};
+use super::writable::WritableFolder;
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
 use atoll_model::size::format_size;
@@ -71,6 +71,17 @@ pub(crate) struct RetentionRequest {
     pub is_eviction: bool,
 }
 
+/// What an archive is to have.
+#[derive(Debug, Default)]
+struct Contents {
+    /// The data, with the most valuable first.
+    paths: Vec<String>,
+    others: Vec<PathBuf>,
+    /// The files below `paths` that don't fit.
+    omitted: BTreeSet<PathBuf>,
+    losses: Vec<String>,
+}
+
 /// The archives of a host. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Retention {
@@ -95,9 +106,9 @@ impl Retention {
             return Vec::new();
         }
         let _fails_again_when_written = private_dir(&self.folder).is_err();
-        let mut losses = Vec::new();
-        let (mut paths, mut others) = self.choose(request, SMALL_BYTES_MAX, &mut losses);
-        if paths.is_empty() && others.is_empty() && losses.is_empty() {
+        let mut contents = Contents::default();
+        self.choose(request, SMALL_BYTES_MAX, &mut contents);
+        if contents.paths.is_empty() && contents.others.is_empty() && contents.losses.is_empty() {
             return Vec::new();
         }
         let (tar, mut spare) = (self.file(&id, "tar"), None);
@@ -105,25 +116,24 @@ impl Retention {
             ballast::release(&self.folder);
             spare = Spare::Archive.take(&tar);
         }
-        let write = |paths: &[String], others: &[&Path], losses: &[String]| {
-            self.write((&id, spare.as_ref()), request, (paths.to_vec(), others), losses)
-        };
-        let mut result = write(&paths, &Vec::from_iter(others.iter().map(PathBuf::as_path)), &losses);
+        let write = |contents: &Contents| self.write((&id, spare.as_ref()), request, contents);
+        let mut result = write(&contents);
         if spare.is_some()
             && result.as_ref().is_err_and(|error| error.cause.kind() == io::ErrorKind::StorageFull)
         {
             // Another program has taken the ballast's room, so only the spare file is certain. Headers need some of it.
-            (paths, others) = self.choose(request, Spare::Archive.bytes() - (64 << 10), &mut losses);
-            result = write(&paths, &Vec::from_iter(others.iter().map(PathBuf::as_path)), &losses);
+            self.choose(request, Spare::Archive.bytes() - (64 << 10), &mut contents);
+            result = write(&contents);
         }
-        let mut others = Vec::from_iter(others.iter().map(PathBuf::as_path));
         while let Err(error) = result {
-            if !trimming::give_up(request, error, (&mut paths, &mut others), &mut losses) {
+            let Contents { paths, others, losses, .. } = &mut contents;
+            if !trimming::give_up(request, error, (paths, others), losses) {
                 let _absent = fs::remove_file(&tar);
                 break;
             }
-            result = write(&paths, &others, &losses);
+            result = write(&contents);
         }
+        let Contents { paths, mut losses, .. } = contents;
         let names = Some(paths.join("`, `")).filter(|names| !names.is_empty());
         losses.extend(
             names.map(|names| format!("`{names}` is retained for three days: `atoll volumes download {id}`")),
@@ -131,38 +141,36 @@ impl Retention {
         losses
     }
 
-    /// Removes what does not fit. Returns the paths of the remaining data, the most valuable first, and the other files.
-    fn choose(
-        &self,
-        request: &RetentionRequest,
-        assured_bytes: u64,
-        losses: &mut Vec<String>,
-    ) -> (Vec<String>, Vec<PathBuf>) {
-        let (others, lost) = trimming::trim(request, &self.folder, assured_bytes);
+    /// Leaves out what does not fit.
+    fn choose(&self, request: &RetentionRequest, assured_bytes: u64, contents: &mut Contents) {
+        let Contents { paths, others, omitted, losses } = contents;
+        let (files, lost) = trimming::trim(request, (&self.folder, assured_bytes), omitted);
         losses.extend(lost);
-        let (mut paths, mut total, mut seen) = (Vec::<String>::new(), 0, BTreeSet::new());
+        paths.clear();
+        let (mut total, mut seen) = (0, BTreeSet::new());
         for path in request.claimed_paths.iter().chain(&request.data_paths) {
             if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
                 continue;
             }
-            match measure(&request.folders, path.as_ref()).and_then(|usage| self.admit(usage.bytes, total)) {
+            match trimming::archived_bytes(request, path.as_ref(), omitted)
+                .and_then(|bytes| self.admit(bytes, total))
+            {
                 Ok(0) => {}
                 Ok(bytes) => {
                     total += bytes;
                     paths.push(path.clone());
                 }
-                Err(cause) => losses.push(trimming::loss(path, &paths, cause)),
+                Err(cause) => losses.push(trimming::loss(path, paths, cause)),
             }
         }
-        let others = match self.admit(others.iter().map(|file| file.bytes).sum(), total) {
-            Ok(_) => Vec::from_iter(others.into_iter().map(|file| file.path)),
+        *others = match self.admit(files.iter().map(|file| file.bytes).sum(), total) {
+            Ok(_) => Vec::from_iter(files.into_iter().map(|file| file.path)),
             Err(cause) => {
                 losses.extend((!paths.is_empty()).then(|| format!("its other new files are lost: {cause}")));
                 Vec::new()
             }
         };
         paths.sort_by_key(|path| (!request.claimed_paths.contains(path), path.ends_with('/')));
-        (paths, others)
     }
 
     /// Small data is always tried: the removal of its original frees as much.
@@ -200,14 +208,14 @@ impl Retention {
         &self,
         (id, spare): (&ObjectId, Option<&File>),
         request: &RetentionRequest,
-        (paths, others): (Vec<String>, &[&Path]),
-        losses: &[String],
+        Contents { paths, others, omitted, losses }: &Contents,
     ) -> Result<(), archive::PackError> {
         let mut file = spare.map_or_else(|| File::create(self.file(id, "tar")), File::try_clone)?;
         file.rewind()?;
         archive::pack(
             &request.folders,
-            &Vec::from_iter(paths.iter().map(Path::new).chain(others.iter().copied())),
+            &Vec::from_iter(paths.iter().map(Path::new).chain(others.iter().map(PathBuf::as_path))),
+            omitted,
             &file,
         )?;
         let bytes = ballast::finish(&file)?;
@@ -217,9 +225,9 @@ impl Retention {
             instance: request.instance.clone(),
             ended_ms: unix_ms(),
             bytes,
-            paths,
+            paths: paths.clone(),
             adopted_paths: Vec::new(),
-            losses: losses.to_vec(),
+            losses: losses.clone(),
         })?;
         self.sweep();
         Ok(())
@@ -344,11 +352,28 @@ mod tests {
     }
 
     #[test]
+    fn an_omitted_file_that_could_not_be_removed_stays_out_of_the_archive() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("files/uploads")).unwrap();
+        for (name, bytes) in [("uploads/small", 10), ("uploads/large", 1 << 20), ("large.db", 1 << 20)] {
+            fs::write(root.path().join("files").join(name), vec![1; bytes]).unwrap();
+        }
+        let (retention, request) = (Retention::new(root.path(), &Metrics::default()), request(root.path()));
+        private_dir(&retention.folder).unwrap();
+        let omitted = ["uploads/large", "large.db"].map(PathBuf::from).into();
+        let mut contents = Contents { omitted, ..Contents::default() };
+        retention.choose(&request, SMALL_BYTES_MAX, &mut contents);
+        assert!(retention.write((&ObjectId::from_parts(1, 1), None), &request, &contents).is_ok());
+        let archive = &retention.list()[0];
+        assert!(archive.paths == ["uploads/"] && archive.bytes < 1 << 20, "{archive:?}");
+    }
+
+    #[test]
     fn a_failed_archive_loses_the_unreadable_path_or_else_the_least_valuable() {
         let root = tempfile::tempdir().unwrap();
         let request = request(root.path());
         let mut paths = ["a.db", "b.db", "uploads/"].map(str::to_owned).to_vec();
-        let (mut others, mut losses) = (vec![Path::new("notes.txt")], Vec::new());
+        let (mut others, mut losses) = (vec![PathBuf::from("notes.txt")], Vec::new());
         let mut fail = |path: Option<&str>| {
             let error = archive::PackError { path: path.map(PathBuf::from), cause: io::Error::other("") };
             trimming::give_up(&request, error, (&mut paths, &mut others), &mut losses);

@@ -4,6 +4,7 @@ use crate::container::id_in_container;
 use crate::disk::writable::{Entry, WritableFolder, walk};
 use atoll_bundle::remove_tree;
 use rustix::fs::{FileType, fgetxattr, syncfs};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Component, Path, PathBuf};
@@ -27,10 +28,18 @@ impl From<io::Error> for PackError {
 }
 
 /// Entries have their owners and paths as the program sees them, without a leading slash.
-pub(super) fn pack(folders: &[WritableFolder], paths: &[&Path], file: &File) -> Result<(), PackError> {
+pub(super) fn pack(
+    folders: &[WritableFolder],
+    paths: &[&Path],
+    omitted: &BTreeSet<PathBuf>,
+    file: &File,
+) -> Result<(), PackError> {
     let mut builder = Builder::new(BufWriter::new(file));
     for path in paths {
-        walk(folders, path, &mut |entry| append(&mut builder, entry)).map_err(|cause| PackError {
+        walk(folders, path, &mut |entry| {
+            if omitted.contains(entry.path) { Ok(()) } else { append(&mut builder, entry) }
+        })
+        .map_err(|cause| PackError {
             path: (cause.kind() != io::ErrorKind::StorageFull).then(|| path.to_path_buf()),
             cause,
         })?;
@@ -140,7 +149,7 @@ mod tests {
         let folders = [("layer", "/"), ("anonymous", "/app/data/b")]
             .map(|(source, target)| WritableFolder { source: at(source), target: target.into() });
         let paths = ["/app/data", "/escape/secret", "/absent"].map(Path::new);
-        pack(&folders, &paths, &File::create(at("tar")).unwrap()).unwrap();
+        pack(&folders, &paths, &BTreeSet::new(), &File::create(at("tar")).unwrap()).unwrap();
         assert!(!String::from_utf8_lossy(&fs::read(at("tar")).unwrap()).contains("secret"));
         for _ in 0..2 {
             unpack(File::open(at("tar")).unwrap(), &paths[..1], paths[0], &at("volume")).unwrap();

@@ -15,13 +15,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Leaves as much of the data as `destination` has room for. Returns the other files that fit, and a line for each loss.
+///
+/// The files that don't fit are added to `omitted`, because the host may be unable to remove those of a container.
 pub(super) fn trim(
     request: &RetentionRequest,
-    destination: &Path,
-    assured_bytes: u64,
+    (destination, assured_bytes): (&Path, u64),
+    omitted: &mut BTreeSet<PathBuf>,
 ) -> (Vec<Candidate>, Vec<String>) {
     let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
     let (mut files, folder_bytes) = candidates(request, &claimed);
+    files.retain(|file| !omitted.contains(&file.path));
     let beyond_reserve = |space: DiskSpace| {
         i128::from(space.free_bytes) - i128::from(space.reserve_bytes() / super::RESERVE_PARTS)
     };
@@ -49,7 +52,29 @@ pub(super) fn trim(
     }
     let losses = describe_losses(&request.data_paths, &kept, &lost);
     kept.retain(|file| file.group.is_none());
+    omitted.extend(lost.into_iter().map(|file| file.path));
     (kept, losses)
+}
+
+/// The size of a path in an archive.
+pub(super) fn archived_bytes(
+    request: &RetentionRequest,
+    path: &Path,
+    omitted: &BTreeSet<PathBuf>,
+) -> std::io::Result<u64> {
+    let mut total = 0_u64;
+    walk(&request.folders, path, &mut |entry| {
+        if !omitted.contains(entry.path) {
+            let content = if entry.file_type() == FileType::RegularFile {
+                entry.stat.st_size.unsigned_abs()
+            } else {
+                0
+            };
+            total = total.saturating_add(content).saturating_add(ENTRY_BYTES);
+        }
+        Ok(())
+    })?;
+    Ok(total)
 }
 
 /// Takes a part out of an archive that has failed: the path that is to blame, or else the least valuable, whose removal
@@ -57,7 +82,7 @@ pub(super) fn trim(
 pub(super) fn give_up(
     request: &RetentionRequest,
     PackError { path: culprit, cause }: PackError,
-    (paths, others): (&mut Vec<String>, &mut Vec<&Path>),
+    (paths, others): (&mut Vec<String>, &mut Vec<PathBuf>),
     losses: &mut Vec<String>,
 ) -> bool {
     let blamed = culprit.and_then(|culprit| paths.iter().position(|path| Path::new(path) == culprit));
