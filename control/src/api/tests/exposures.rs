@@ -201,3 +201,22 @@ async fn a_route_to_a_revision_that_must_start_first_gets_a_warning() {
         end(&platform, &answer, true).await;
     }
 }
+
+#[tokio::test]
+async fn neither_a_new_route_nor_a_release_opens_a_closed_service() {
+    let public = |version, is_routed| {
+        let mut app = app(version, is_routed);
+        (app["services"]["api"]["public"], app["services"]["web"]["primary"]) = (json!(true), json!(true));
+        app
+    };
+    let platform = after([public("1", false)]).await;
+    let answer = accept(&platform, app("private", false)).await;
+    place(&platform, "api").await;
+    end(&platform, &answer, false).await;
+    let mut released = public("3", true);
+    released["services"]["api"]["release"] = json!({ "strategy": "bluegreen" });
+    for next in [public("1", true), released] {
+        end(&platform, &accept(&platform, next).await, true).await;
+        assert_eq!((hosts(&platform).len(), targets(&platform)), (1, vec!["503".to_owned()]));
+    }
+}

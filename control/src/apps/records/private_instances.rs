@@ -26,12 +26,12 @@ impl PrivateInstances {
         let earlier = past.iter().rev().filter_map(|id| change.get::<Deploy>(DeployKey(&latest.org, id)));
         let mut replaced = BTreeSet::new();
         for deploy in [latest.clone()].into_iter().chain(earlier) {
-            for (name, revisions) in &deploy.services {
+            for name in deploy.services.keys() {
                 match deploy.state {
                     _ if replaced.contains(name) => {}
                     DeployState::Running => {}
                     DeployState::Serving | DeployState::Done => {
-                        if revisions.from != revisions.to || deploy.repairs.contains(name) {
+                        if has_replaced(change, &deploy, name) {
                             replaced.insert(name.clone());
                         }
                     }
@@ -45,6 +45,11 @@ impl PrivateInstances {
     fn add(&mut self, change: &Change<'_>, undone: &Deploy, name: &ServiceName) {
         let Some(spec) = left_behind(change, undone, name) else { return };
         self.services.extend((!spec.public).then(|| name.clone()));
+        let previous = undone.services[name].from.as_ref().and_then(|id| spec_of(change, undone, name, id));
+        // A later deploy may give it a route.
+        self.ports.extend(
+            previous.filter(|previous| previous.public && !spec.public).map(|_| (name.clone(), None)),
+        );
         let withdrawn = undone.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
         self.ports.extend(withdrawn.filter(|(service, _)| service == name).cloned());
     }
@@ -95,6 +100,15 @@ pub(in crate::apps) fn warnings(change: &Change<'_>, undone: &Deploy) -> Vec<Str
     let warning =
         |name| format!("`{name}` stays closed to visitors until its private instances have been replaced");
     services.iter().map(warning).collect()
+}
+
+/// Whether a deploy that has served has waited for a service's instances. The start of a release leaves the present ones.
+fn has_replaced(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> bool {
+    let revisions = &deploy.services[name];
+    let spec = revisions.to.as_ref().and_then(|id| spec_of(change, deploy, name, id));
+    let may_release = deploy.rollback.is_none() && deploy.promotes.is_none() && revisions.from.is_some();
+    (revisions.from != revisions.to || deploy.repairs.contains(name))
+        && !(may_release && spec.is_some_and(|spec| spec.release.is_side_by_side()))
 }
 
 /// What a deploy has started for a service, if that still runs although it is no longer wanted.
