@@ -271,6 +271,7 @@ pub(crate) fn finish(
     let Some(mut deploy) = running(change, org, deploy) else { return Ok(()) };
     deploy.state = DeployState::Done;
     deploy.state_ms = context.now_ms;
+    deploy.warnings.extend(records::private_instances::warnings(change, &deploy).into_values());
     tracing::info!(app = %deploy.app, deploy = %deploy.id, "deploy is done");
     change.put(&deploy)?;
     if deploy.delete {
@@ -315,7 +316,7 @@ pub(crate) fn fail(
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };
     deploy.state_ms = context.now_ms;
     (deploy.cause, deploy.output) = (Some(cause), output);
-    deploy.warnings.extend(records::private_instances::warnings(change, &deploy));
+    deploy.warnings.extend(records::private_instances::warnings(change, &deploy).into_values());
     change.put(&deploy)?;
     if undo {
         records::publish(change, context, &deploy.org, &deploy.app)?;

@@ -1,6 +1,7 @@
 //! Tells an app of its ports that are closed.
 
-use super::records::new_ports;
+use super::pending::latest_deploy;
+use super::records::{new_ports, private_instances};
 use crate::state::store::Change;
 use crate::state::world::World;
 use atoll_doctor::platform::PORT_RECORD_PREFIX;
@@ -20,7 +21,9 @@ pub(crate) fn warnings(
              the password; if the host is lost for good, its removal opens the port"
         )
     });
-    withheld.into_iter().chain(of_edges(world, &cluster.service, listeners)).collect()
+    let private = latest_deploy(store, &cluster.org, &cluster.app)
+        .and_then(|deploy| private_instances::warnings(store, &deploy).remove(&cluster.service));
+    withheld.into_iter().chain(private).chain(of_edges(world, &cluster.service, listeners)).collect()
 }
 
 /// A warning for each port that some live edge can't open.

@@ -2,12 +2,13 @@
 
 mod transition;
 
-use super::effect::starts_release;
+use super::effect::{standing, starts_release};
+use super::pending::gives_way;
 use super::public_ports::Side;
-use super::records::target_of;
 use super::routes::hosts_of;
 use crate::state::store::Change;
-use crate::state::store::objects::Service;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, Service};
 use atoll_model::app::{CompiledApp, host_labels};
 use atoll_model::{OrgName, PortName, ServiceName};
 use std::collections::BTreeMap;
@@ -70,7 +71,10 @@ fn transitions<T>(
     judge: impl Fn(&Service, Transition<'_>) -> T,
 ) -> Vec<T> {
     let services = change.list::<Service>(&format!("{org}/{}/", app.app));
-    let spec = |service: &Service| Some((service.cluster.service.clone(), target_of(change, service)?.spec));
+    let undone = change.get::<App>(AppKey(org, &app.app)).and_then(|stored| gives_way(change, org, &stored));
+    let spec = |service: &Service| {
+        Some((service.cluster.service.clone(), standing(change, service, undone.as_ref())?.spec))
+    };
     let present = BTreeMap::from_iter(services.iter().filter_map(spec));
     let hosts = hosts_of(change, org, &app.app).routing;
     let (labels, next_labels) = (host_labels(&app.app, &present), host_labels(&app.app, &app.services));

@@ -1,6 +1,7 @@
 //! Warns of rules that would apply at another time than the code that they belong to, or not at all.
 
-use super::effect::starts_release;
+use super::effect::{standing, starts_release};
+use super::pending::gives_way;
 use super::{guards, history};
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -32,7 +33,7 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
-    warnings.extend(replaced.iter().filter_map(late_opening));
+    warnings.extend(replaced.iter().filter_map(|one| late_opening(change, &stored, one)));
     warnings.extend(replaced.iter().filter_map(changed_identity));
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
@@ -160,7 +161,13 @@ fn stopped_selections(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> 
 }
 
 /// A release publishes its service as the present revision has it.
-fn late_opening(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn late_opening(
+    change: &Change<'_>,
+    app: &App,
+    Replacement { service, new, .. }: &Replacement<'_>,
+) -> Option<String> {
+    let undone = gives_way(change, &app.org, app);
+    let old = standing(change, service, undone.as_ref())?.spec;
     (new.public && !old.public && starts_release(service, new))
         .then(|| format!("`{}` becomes public only when its release is promoted", service.cluster.service))
 }

@@ -220,3 +220,20 @@ async fn neither_a_new_route_nor_a_release_opens_a_closed_service() {
         assert_eq!((hosts(&platform).len(), targets(&platform)), (1, vec!["503".to_owned()]));
     }
 }
+
+#[tokio::test]
+async fn a_route_waits_only_for_failed_instances_that_had_none() {
+    for (was_routed, target) in [(false, "503"), (true, "api")] {
+        let platform = after([app("1", was_routed)]).await;
+        let answer = accept(&platform, app("fails", was_routed)).await;
+        place(&platform, "api").await;
+        end(&platform, &answer, false).await;
+        let answer = accept(&platform, app("1", true)).await;
+        end(&platform, &answer, true).await;
+        assert_eq!(targets(&platform), [target]);
+        for path in [&format!("/v1/deploys/{}", answer["deploy"].as_str().unwrap()), "/v1/status/shop"] {
+            let (_, body) = platform.get(path).await;
+            assert_eq!(body.to_string().contains("`api` stays closed"), !was_routed, "{body}");
+        }
+    }
+}

@@ -1,20 +1,24 @@
 //! Keeps visitors from the private instances that a rollback starts, or that an undone deploy has left behind.
 
 use super::undone_rules::{is_wanted, runs_any};
+use crate::apps::public_ports::{Ports, Side};
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, DeployState, Placement, PlacementState, Revision, Service};
 use atoll_model::route::{DirectResponse, RouteSpec};
-use atoll_model::{ClusterName, HostSpec, PortName, RevisionId, ServiceName, ServiceSpec};
-use std::collections::BTreeSet;
+use atoll_model::{ClusterName, HostSpec, RevisionId, ServiceName, ServiceSpec};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// What is closed to visitors while the instances of undone deploys run.
+/// The instances that undone deploys have left behind. Visitors get only to the ports that those deploys made public.
 #[derive(Debug, Default)]
-pub(super) struct PrivateInstances {
-    /// The services that lose `public`.
-    services: BTreeSet<ServiceName>,
-    /// The ports that lose their routes.
-    ports: BTreeSet<(ServiceName, Option<PortName>)>,
+pub(super) struct PrivateInstances(Vec<Leftover>);
+
+/// The instances of a service that one undone deploy has started.
+#[derive(Debug)]
+struct Leftover {
+    service: ServiceName,
+    spec: ServiceSpec,
+    public_ports: Ports,
 }
 
 impl PrivateInstances {
@@ -35,27 +39,27 @@ impl PrivateInstances {
                             replaced.insert(name.clone());
                         }
                     }
-                    DeployState::RolledBack | DeployState::Failed => found.add(change, &deploy, name),
+                    DeployState::RolledBack | DeployState::Failed => {
+                        found.0.extend(left_behind(change, &deploy, name))
+                    }
                 }
             }
         }
         found
     }
 
-    fn add(&mut self, change: &Change<'_>, undone: &Deploy, name: &ServiceName) {
-        let Some(spec) = left_behind(change, undone, name) else { return };
-        self.services.extend((!spec.public).then(|| name.clone()));
-        let previous = undone.services[name].from.as_ref().and_then(|id| spec_of(change, undone, name, id));
-        // A later deploy may give it a route.
-        self.ports.extend(
-            previous.filter(|previous| previous.public && !spec.public).map(|_| (name.clone(), None)),
-        );
-        let withdrawn = undone.rollback.iter().flat_map(|rollback| &rollback.withdrawn_ports);
-        self.ports.extend(withdrawn.filter(|(service, _)| service == name).cloned());
+    /// Whether the service has no host name meanwhile.
+    pub(super) fn withholds(&self, service: &ServiceName) -> bool {
+        self.0.iter().any(|one| one.service == *service && !one.spec.public)
     }
 
-    pub(super) fn withholds(&self, service: &ServiceName) -> bool {
-        self.services.contains(service)
+    /// Whether the route would lead to a port of the service that is private for such an instance.
+    fn closes(&self, route: &RouteSpec, service: &ServiceName) -> bool {
+        let is_private = |one: &Leftover| {
+            Side { spec: &one.spec, hosts: &[] }.has(route.port.as_ref())
+                && !one.public_ports.contains(&route.port)
+        };
+        self.0.iter().any(|one| one.service == *service && is_private(one))
     }
 
     /// Changes the routes that would lead to a private instance. `wanted` are the hosts after the deploy.
@@ -64,9 +68,7 @@ impl PrivateInstances {
         let is_withdrawn = |route: &RouteSpec| {
             is_running && route.targets().any(|(service, _)| deploy.withdraws(service, route.port.as_ref()))
         };
-        let is_closed = |route: &RouteSpec| {
-            route.targets().any(|(service, _)| self.ports.contains(&(service.clone(), route.port.clone())))
-        };
+        let is_closed = |route: &RouteSpec| route.targets().any(|(service, _)| self.closes(route, service));
         for host in routing {
             let alike = wanted.iter().filter(|other| other.domains == host.domains);
             let successors = Vec::from_iter(alike.flat_map(|other| &other.routes));
@@ -87,19 +89,22 @@ impl PrivateInstances {
     }
 }
 
-/// Names the services that visitors can't reach again yet, after a deploy has been undone.
-pub(in crate::apps) fn warnings(change: &Change<'_>, undone: &Deploy) -> Vec<String> {
-    let PrivateInstances { mut services, ports } = PrivateInstances::of(change, undone);
-    services.retain(|name| {
-        let service = change.get_raw::<Service>(&format!("{}/{}/{name}", undone.org, undone.app));
-        service
-            .and_then(|service| spec_of(change, undone, name, &service.target?))
-            .is_some_and(|spec| spec.public)
-    });
-    services.extend(ports.into_iter().map(|(service, _)| service));
-    let warning =
-        |name| format!("`{name}` stays closed to visitors until its private instances have been replaced");
-    services.iter().map(warning).collect()
+/// Names the services that should be public, and that visitors can't reach yet. `latest` is the app's present deploy.
+pub(in crate::apps) fn warnings(change: &Change<'_>, latest: &Deploy) -> BTreeMap<ServiceName, String> {
+    let private = PrivateInstances::of(change, latest);
+    let warning = |Leftover { service: name, .. }: &Leftover| {
+        let target = change.get_raw::<Service>(&format!("{}/{}/{name}", latest.org, latest.app))?.target?;
+        let hosts = change.get::<App>(AppKey(&latest.org, &latest.app))?.hosts;
+        let is_closed = |route: &RouteSpec| {
+            route.targets().any(|(service, _)| service == name) && private.closes(route, name)
+        };
+        let is_missed = (private.withholds(name) && spec_of(change, latest, name, &target)?.public)
+            || hosts.iter().flat_map(|host| &host.routes).any(is_closed);
+        let text =
+            format!("`{name}` stays closed to visitors until its private instances have been replaced");
+        is_missed.then(|| (name.clone(), text))
+    };
+    private.0.iter().filter_map(warning).collect()
 }
 
 /// Whether a deploy that has served has waited for a service's instances. The start of a release leaves the present ones.
@@ -114,14 +119,16 @@ fn has_replaced(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> boo
 /// What a deploy has started for a service, if that still runs although it is no longer wanted.
 ///
 /// COMPAT(3a0bc0ae): before `manifest = 2`, an undone deploy opens at once what it has closed.
-fn left_behind(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> Option<ServiceSpec> {
+fn left_behind(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> Option<Leftover> {
     let revisions = deploy.services.get(name).filter(|one| one.from != one.to)?;
     let [from, to] = [&revisions.from, &revisions.to].map(|id| spec_of(change, deploy, name, id.as_ref()?));
     let started = to.filter(|to| to.network_identity && from.is_some_and(|from| !from.runs_like(to)))?;
     let serves = |one: &Placement| {
         one.state == PlacementState::Run && !is_wanted(change, one) && runs_any(change, one, &revisions.to)
     };
-    change.list(&format!("{}/{}/{name}/", deploy.org, deploy.app)).iter().any(serves).then_some(started)
+    let public_ports = deploy.public_ports.get(name).cloned().unwrap_or_default();
+    let leftover = Leftover { service: name.clone(), spec: started, public_ports };
+    change.list(&format!("{}/{}/{name}/", deploy.org, deploy.app)).iter().any(serves).then_some(leftover)
 }
 
 fn spec_of(change: &Change<'_>, deploy: &Deploy, name: &ServiceName, id: &RevisionId) -> Option<ServiceSpec> {
