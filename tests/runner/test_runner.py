@@ -33,9 +33,16 @@ class RunnerTest(unittest.TestCase):
         subprocess.run(copy, cwd=self.folder, check=True)
         self.assertFalse((self.folder / "target").exists())
         for package in "serde", "atoll-model":
-            (self.folder / "cache/debug/build" / package).mkdir(parents=True)
+            (self.folder / "cache/debug/build" / package / "unit").mkdir(parents=True)
         subprocess.run(copy, cwd=self.folder, check=True)
         self.assertEqual([path.name for path in (self.folder / "target/debug/build").iterdir()], ["serde"])
+
+    def test_crates_that_are_still_being_built_are_not_copied(self):
+        for seconds, name in enumerate(["debug/build/serde/done", "program", "debug/build/serde/running"]):
+            (self.folder / "cache" / name).mkdir(parents=True)
+            os.utime(self.folder / "cache" / name, (seconds, seconds))
+        subprocess.run([ROOT / "tests/copy-dependencies", "cache", "target", "cache/program"], cwd=self.folder, check=True)
+        self.assertEqual([path.name for path in (self.folder / "target/debug/build/serde").iterdir()], ["done"])
 
     def test_a_job_that_did_not_run_does_not_pass(self):
         for job, status in [
