@@ -228,7 +228,7 @@ fn hostile_uploads_are_refused(platform: &Platform) {
         json!([hello("a/../../x")]),
         json!([hello("a\u{0}")]),
         json!([hello("a"), hello("a")]),
-        json!([hello("a"), hello("A")]),
+        json!([hello("a"), link("A", "a")]),
         json!([hello("a"), hello("a/b")]),
         json!([hello("a"), link("b", "/etc/passwd")]),
         json!([hello("d/a"), link("d/up", ".."), link("x", "d/up/../y")]),
