@@ -271,7 +271,6 @@ pub(crate) fn finish(
     let Some(mut deploy) = running(change, org, deploy) else { return Ok(()) };
     deploy.state = DeployState::Done;
     deploy.state_ms = context.now_ms;
-    deploy.warnings.extend(records::private_instances::warnings(change, &deploy).into_values());
     tracing::info!(app = %deploy.app, deploy = %deploy.id, "deploy is done");
     change.put(&deploy)?;
     if deploy.delete {

@@ -38,7 +38,6 @@ pub(crate) fn accept_cancel(
         message: format!("{} cancelled it", caller.name),
         ..Cause::default()
     });
-    running.warnings.extend(records::private_instances::warnings(change, &running).into_values());
     change.put(&running)?;
     records::publish(change, context, org, app)?;
     previous_secrets::unstage(change, &running)?;

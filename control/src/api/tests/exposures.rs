@@ -231,9 +231,7 @@ async fn a_route_waits_only_for_failed_instances_that_had_none() {
         let answer = accept(&platform, app("1", true)).await;
         end(&platform, &answer, true).await;
         assert_eq!(targets(&platform), [target]);
-        for path in [&format!("/v1/deploys/{}", answer["deploy"].as_str().unwrap()), "/v1/status/shop"] {
-            let (_, body) = platform.get(path).await;
-            assert_eq!(body.to_string().contains("`api` stays closed"), !was_routed, "{body}");
-        }
+        let (_, status) = platform.get("/v1/status/shop").await;
+        assert_eq!(status.to_string().contains("`api` stays closed"), !was_routed, "{status}");
     }
 }
