@@ -10,6 +10,10 @@ use std::time::{Duration, SystemTime};
 
 /// Maximum entries of one search, which begins at the top.
 const ENTRIES_MAX: usize = 10_000;
+/// The same for the search after a program's end, which decides what is retained.
+pub(crate) const FINAL_ENTRIES_MAX: usize = 200_000;
+/// The entries of a folder after which the others have their turn, so that a large one hides nothing.
+const TURN_ENTRIES: usize = 1_000;
 const FINDINGS_MAX: usize = 16;
 const SQLITE: &str = "the SQLite database";
 /// Folders with dependencies, or with files that a program can make again. So are all with `cache` in their name.
@@ -66,24 +70,31 @@ pub(crate) struct WrittenFiles {
     pub data: Vec<EphemeralData>,
     /// The other files, which may be data too.
     pub others: Vec<String>,
+    /// Whether the search has ended at its limit.
+    pub is_partial: bool,
 }
 
 impl WrittenFiles {
     /// Blocks.
-    pub(crate) fn search(folders: &[WritableFolder], since_ms: u64) -> Self {
+    pub(crate) fn search(folders: &[WritableFolder], since_ms: u64, entries_max: usize) -> Self {
         let (since, mut files) = (SystemTime::UNIX_EPOCH + Duration::from_millis(since_ms), Self::default());
-        folders.iter().for_each(|root| files.search_below(root, since));
+        folders.iter().for_each(|root| files.search_below(root, since, entries_max));
         files
     }
 
-    fn search_below(&mut self, root: &WritableFolder, since: SystemTime) {
-        let (mut folders, mut budget) = (VecDeque::from([PathBuf::new()]), ENTRIES_MAX);
-        while let Some(folder) = folders.pop_front() {
-            for entry in root.source.join(&folder).read_dir().into_iter().flatten().flatten() {
+    fn search_below(&mut self, root: &WritableFolder, since: SystemTime, mut budget: usize) {
+        let mut folders = VecDeque::from([(PathBuf::new(), None)]);
+        while let Some((folder, rest)) = folders.pop_front() {
+            let Some(mut entries) = rest.or_else(|| root.source.join(&folder).read_dir().ok()) else {
+                continue;
+            };
+            let start = budget;
+            for entry in entries.by_ref().flatten().take(TURN_ENTRIES) {
                 if self.data.iter().any(|data| data.contains(root.target.join(&folder))) {
                     break;
                 }
                 if budget == 0 {
+                    self.is_partial = true;
                     return;
                 }
                 budget -= 1;
@@ -94,12 +105,15 @@ impl WrittenFiles {
                     continue;
                 }
                 if metadata.is_dir() {
-                    folders.push_back(folder.join(name));
+                    folders.push_back((folder.join(name), None));
                 } else if metadata.is_file()
                     && let Some(age) = written_at(&metadata).and_then(|time| time.duration_since(since).ok())
                 {
                     self.add(root, &folder.join(name), metadata.len(), age > START_TIME);
                 }
+            }
+            if start - budget == TURN_ENTRIES {
+                folders.push_back((folder, Some(entries)));
             }
         }
     }
@@ -126,7 +140,7 @@ impl WrittenFiles {
 impl EphemeralData {
     /// The first findings that were written after a time, in ms since 1970. Blocks.
     pub(crate) fn find(folders: &[WritableFolder], since_ms: u64) -> Vec<Self> {
-        WrittenFiles::search(folders, since_ms).data
+        WrittenFiles::search(folders, since_ms, ENTRIES_MAX).data
     }
 
     /// It is opened without following links, so that a program can't have a file of the host named.
@@ -190,6 +204,19 @@ mod tests {
     fn find(root: &Path, target: &str, since_ms: u64) -> Vec<String> {
         let folders = [WritableFolder { source: root.to_owned(), target: target.into() }];
         EphemeralData::find(&folders, since_ms).into_iter().map(|data| data.path).collect()
+    }
+
+    #[test]
+    fn a_large_folder_hides_no_database_and_a_search_tells_when_it_is_partial() {
+        let root = tempfile::tempdir().unwrap();
+        ["sessions", "var/data"].iter().for_each(|name| fs::create_dir_all(root.path().join(name)).unwrap());
+        (0..2_500).for_each(|number| fs::write(root.path().join(format!("sessions/{number}")), "a").unwrap());
+        fs::write(root.path().join("var/data/app.db"), SQLITE_HEADERS[0]).unwrap();
+        let folders = [WritableFolder { source: root.path().to_owned(), target: PathBuf::new() }];
+        let [partial, whole] =
+            [2_200, 2_504].map(|entries_max| WrittenFiles::search(&folders, 0, entries_max));
+        assert_eq!((partial.data.len(), partial.is_partial), (1, true));
+        assert_eq!((whole.others.len(), whole.is_partial), (2_500, false));
     }
 
     #[test]

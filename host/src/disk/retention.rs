@@ -10,7 +10,7 @@ mod trimming;
 
 pub(crate) use expiry::RETENTION_MS;
 
-use super::ephemeral_data::with_journals;
+use super::ephemeral_data::{FINAL_ENTRIES_MAX, with_journals};
 use super::writable::WritableFolder;
 use super::{DiskPressure, DiskSpace};
 use atoll_bundle::is_database_file;
@@ -29,6 +29,7 @@ use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use trimming::Omissions;
 
 const FOLDER: &str = "retained";
 /// An archive may take half of the platform's reserve, as its original is then removed. Evictions begin beyond that.
@@ -67,6 +68,8 @@ pub(crate) struct RetentionRequest {
     pub data_paths: Vec<String>,
     /// Files that don't look like data. They are kept without a word, as far as they are small.
     pub other_files: Vec<String>,
+    /// Whether it has more files than the search has seen.
+    pub is_partial: bool,
     /// Whether the run's end frees much of the disk.
     pub is_eviction: bool,
 }
@@ -77,8 +80,7 @@ struct Contents {
     /// The data, with the most valuable first.
     paths: Vec<String>,
     others: Vec<PathBuf>,
-    /// The files below `paths` that don't fit.
-    omitted: BTreeSet<PathBuf>,
+    omitted: Omissions,
     losses: Vec<String>,
 }
 
@@ -145,14 +147,18 @@ impl Retention {
     fn choose(&self, request: &RetentionRequest, assured_bytes: u64, contents: &mut Contents) {
         let Contents { paths, others, omitted, losses } = contents;
         let (files, lost) = trimming::trim(request, (&self.folder, assured_bytes), omitted);
-        losses.extend(lost);
+        *losses = lost;
+        losses.extend(request.is_partial.then(|| {
+            format!("data may be lost: it has over {FINAL_ENTRIES_MAX} files, and the host has not looked at the rest")
+        }));
         paths.clear();
         let (mut total, mut seen) = (0, BTreeSet::new());
         for path in request.claimed_paths.iter().chain(&request.data_paths) {
-            if paths.iter().any(|kept| Path::new(path).starts_with(kept)) || !seen.insert(path) {
+            let is_covered = paths.iter().any(|kept| Path::new(path).starts_with(kept));
+            if is_covered || omitted.paths.contains(Path::new(path)) || !seen.insert(path) {
                 continue;
             }
-            match trimming::archived_bytes(request, path.as_ref(), omitted)
+            match trimming::archived_bytes(request, path.as_ref(), &omitted.paths)
                 .and_then(|bytes| self.admit(bytes, total))
             {
                 Ok(0) => {}
@@ -215,7 +221,7 @@ impl Retention {
         archive::pack(
             &request.folders,
             &Vec::from_iter(paths.iter().map(Path::new).chain(others.iter().map(PathBuf::as_path))),
-            omitted,
+            &omitted.paths,
             &file,
         )?;
         let bytes = ballast::finish(&file)?;
@@ -317,6 +323,7 @@ mod tests {
             claimed_paths: Vec::new(),
             data_paths: ["a.db", "uploads/", "large.db"].map(str::to_owned).into(),
             other_files: vec!["notes.txt".to_owned()],
+            is_partial: false,
             is_eviction: true,
         }
     }
@@ -360,12 +367,35 @@ mod tests {
         }
         let (retention, request) = (Retention::new(root.path(), &Metrics::default()), request(root.path()));
         private_dir(&retention.folder).unwrap();
-        let omitted = ["uploads/large", "large.db"].map(PathBuf::from).into();
+        let omitted =
+            Omissions { paths: ["uploads/large", "large.db"].map(PathBuf::from).into(), files: Vec::new() };
         let mut contents = Contents { omitted, ..Contents::default() };
         retention.choose(&request, SMALL_BYTES_MAX, &mut contents);
         assert!(retention.write((&ObjectId::from_parts(1, 1), None), &request, &contents).is_ok());
         let archive = &retention.list()[0];
         assert!(archive.paths == ["uploads/"] && archive.bytes < 1 << 20, "{archive:?}");
+    }
+
+    #[test]
+    fn a_smaller_second_choice_fills_its_room_and_counts_all_losses_once() {
+        let root = tempfile::tempdir().unwrap();
+        for number in 0..600 {
+            let folder = root.path().join(format!("files/uploads/{number}"));
+            fs::create_dir_all(&folder).unwrap();
+            File::create(folder.join("a.jpg")).unwrap().set_len(100 << 10).unwrap();
+        }
+        // Nothing is free beside a disk that does not exist.
+        let (request, absent, mut omitted) =
+            (request(root.path()), root.path().join("absent"), Omissions::default());
+        let mut trim = |bytes| trimming::trim(&request, (&absent, bytes), &mut omitted).1;
+        assert!(trim(SMALL_BYTES_MAX)[0].starts_with("`uploads/` has lost 2"));
+        let losses = trim(2 << 20);
+        assert!(
+            losses.len() == 1 && losses[0].starts_with("`uploads/` has lost 583 of its 600"),
+            "{losses:?}"
+        );
+        assert!(trim(0)[0].starts_with("`uploads/` is lost"));
+        assert!(omitted.paths.contains(Path::new("uploads")));
     }
 
     #[test]

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 64;
 const ENTRIES_MAX: usize = 1_000_000;
 const OPEN: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 /// The room that an entry takes in an archive or on a disk, besides its content.
-pub(crate) const ENTRY_BYTES: u64 = 4 << 10;
+const ENTRY_BYTES: u64 = 4 << 10;
 
 /// A folder of the host to which a program writes.
 #[derive(Debug, Clone)]

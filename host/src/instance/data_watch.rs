@@ -2,7 +2,7 @@
 
 use super::Instance;
 use crate::disk::ephemeral::{self, EphemeralStorage};
-use crate::disk::ephemeral_data::{EphemeralData, WrittenFiles};
+use crate::disk::ephemeral_data::{EphemeralData, FINAL_ENTRIES_MAX, WrittenFiles};
 use crate::disk::image::{DiskImage, Provisioning};
 use crate::disk::retention::{Retention, RetentionRequest};
 use crate::disk::writable::measure;
@@ -51,7 +51,8 @@ impl FinalSearch {
         data_paths.retain(|path| {
             measure(folders, path.as_ref()).is_ok_and(|usage| usage.modified_ms >= *started_ms)
         });
-        let files = WrittenFiles::search(&self.request.folders, self.request.started_ms);
+        let files = WrittenFiles::search(&self.request.folders, self.request.started_ms, FINAL_ENTRIES_MAX);
+        self.request.is_partial = files.is_partial;
         self.found.extend(files.data);
         self.request.other_files = files.others;
         self.request.data_paths.extend(self.found.iter().flat_map(EphemeralData::paths));
@@ -122,6 +123,7 @@ impl Instance {
             // An image declares these as `VOLUME`, whatever their files look like.
             data_paths: self.saved.ephemeral_paths.clone(),
             other_files: Vec::new(),
+            is_partial: false,
             is_eviction: self.context.storage.disk.is_evicting(&self.saved.instance),
         };
         let found = std::mem::take(&mut self.inputs.data).found;

@@ -47,6 +47,21 @@ pub(super) fn pack(
     Ok(builder.into_inner()?.flush()?)
 }
 
+/// The most that an entry takes in an archive: its header, its content, and a long name or a link's target.
+pub(super) fn entry_bytes(entry: &Entry<'_>) -> u64 {
+    const BLOCK: u64 = 512;
+    const NAME_BYTES_MAX: u64 = 99;
+    const PATH_BYTES_MAX: u64 = 4096;
+    let member = |bytes: u64| bytes.div_ceil(BLOCK).saturating_add(1).saturating_mul(BLOCK);
+    let name_bytes = entry.path.as_os_str().len() as u64;
+    let own = match entry.file_type() {
+        FileType::RegularFile => member(entry.stat.st_size.unsigned_abs()),
+        FileType::Symlink => member(PATH_BYTES_MAX) + BLOCK,
+        _ => BLOCK,
+    };
+    own.saturating_add(if name_bytes > NAME_BYTES_MAX { member(name_bytes + 1) } else { 0 })
+}
+
 fn append(builder: &mut Builder<impl Write>, entry: &Entry<'_>) -> io::Result<()> {
     let (mut header, stat, path) = (Header::new_gnu(), entry.stat, relative(entry.path));
     header.set_uid(id_in_container(stat.st_uid).into());

@@ -1,7 +1,7 @@
 //! Chooses the files to retain where there is no room for all. It does no I/O.
 
 use atoll_bundle::is_database_file;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 /// Maximum size of a file or folder that no volume waits for: the next start waits for its copy.
@@ -41,12 +41,21 @@ impl Candidate {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         is_database_file(name.trim_end_matches("-wal").trim_end_matches("-journal"))
     }
+
+    /// The database of which it is the log or the journal.
+    fn journal_of(&self) -> Option<PathBuf> {
+        let path = self.path.to_str()?;
+        path.strip_suffix("-wal").or_else(|| path.strip_suffix("-journal")).map(PathBuf::from)
+    }
 }
 
 /// Returns the files that fit, and the others. Those are removed first, so their space counts as free. Databases go first,
 /// and of each kind the small files.
 pub(super) fn select(mut files: Vec<Candidate>, room: Room) -> (Vec<Candidate>, Vec<Candidate>) {
-    files.sort_by_cached_key(|file| (!file.is_database(), file.group.is_none(), file.bytes));
+    files.sort_by_cached_key(|file| {
+        (!file.is_database(), file.group.is_none(), file.journal_of().is_some(), file.bytes)
+    });
+    let mut lost = BTreeSet::new();
     let mut free_bytes =
         room.free_bytes + files.iter().map(|file| i128::from(file.allocated_bytes)).sum::<i128>();
     let (mut total, mut groups) = (room.claimed_bytes, BTreeMap::new());
@@ -55,10 +64,14 @@ pub(super) fn select(mut files: Vec<Candidate>, room: Room) -> (Vec<Candidate>, 
         let limit = if file.group.is_some() { UNCLAIMED_BYTES_MAX } else { OTHER_BYTES_MAX };
         let (next, rest) = (total.saturating_add(file.bytes), free_bytes - i128::from(file.allocated_bytes));
         let needed = next.saturating_add(if file.is_database() { 0 } else { room.folder_bytes });
-        let fits = group.saturating_add(file.bytes) <= limit
+        // A log is of no use without its database.
+        let fits = file.journal_of().is_none_or(|database| !lost.contains(&database))
+            && group.saturating_add(file.bytes) <= limit
             && (needed <= room.assured_bytes || i128::from(needed) <= rest);
         if fits {
             (*group, total, free_bytes) = (*group + file.bytes, next, rest);
+        } else {
+            lost.insert(file.path.clone());
         }
         fits
     })
@@ -91,8 +104,9 @@ mod tests {
     #[test]
     fn a_full_disk_takes_databases_and_then_small_files() {
         let files = [("a.png", 20), ("other", 1), ("b.png", 5), ("a.db", 15), ("a.db-wal", 10)];
-        assert_eq!(kept(&files, -2_000), "a.db-wal a.db b.png other");
-        assert_eq!(kept(&files, 51), "a.db-wal a.db b.png a.png other");
+        assert_eq!(kept(&files, -2_000), "a.db a.db-wal b.png other");
+        assert_eq!(kept(&[("a.db", 40), ("a.db-wal", 20), ("a.png", 20)], -2_000), "a.png");
+        assert_eq!(kept(&files, 51), "a.db a.db-wal b.png a.png other");
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //! disk. All functions block.
 
 use super::RetentionRequest;
-use super::archive::PackError;
+use super::archive::{PackError, entry_bytes};
 use super::selection::{Candidate, Room, UNCLAIMED_BYTES_MAX, select};
 use crate::disk::DiskSpace;
 use crate::disk::ephemeral_data::with_journals;
-use crate::disk::writable::{ENTRY_BYTES, Entry, WritableFolder, measure, remove_files, walk};
+use crate::disk::writable::{Entry, WritableFolder, measure, remove_files, walk};
 use atoll_model::size::format_size;
 use rustix::fs::FileType;
 use std::collections::BTreeSet;
@@ -14,17 +14,24 @@ use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Leaves as much of the data as `destination` has room for. Returns the other files that fit, and a line for each loss.
-///
-/// The files that don't fit are added to `omitted`, because the host may be unable to remove those of a container.
+/// What does not fit. An archive must skip it, because the host may be unable to remove the files of a container.
+#[derive(Debug, Default)]
+pub(super) struct Omissions {
+    pub files: Vec<Candidate>,
+    /// Those of the files, and of the data that has no file left.
+    pub paths: BTreeSet<PathBuf>,
+}
+
+/// Leaves as much of the data as `destination` has room for. Returns the other files that fit, and a line for each loss,
+/// also for those that `omitted` had before.
 pub(super) fn trim(
     request: &RetentionRequest,
     (destination, assured_bytes): (&Path, u64),
-    omitted: &mut BTreeSet<PathBuf>,
+    omitted: &mut Omissions,
 ) -> (Vec<Candidate>, Vec<String>) {
     let claimed = BTreeSet::from_iter(request.claimed_paths.iter().map(Path::new));
     let (mut files, folder_bytes) = candidates(request, &claimed);
-    files.retain(|file| !omitted.contains(&file.path));
+    files.retain(|file| !omitted.paths.contains(&file.path));
     let beyond_reserve = |space: DiskSpace| {
         i128::from(space.free_bytes) - i128::from(space.reserve_bytes() / super::RESERVE_PARTS)
     };
@@ -50,9 +57,17 @@ pub(super) fn trim(
     if !removed.is_empty() {
         remove_files(&request.folders, |path| removed.contains(path));
     }
-    let losses = describe_losses(&request.data_paths, &kept, &lost);
+    omitted.paths.extend(lost.iter().map(|file| file.path.clone()));
+    omitted.files.extend(lost);
+    let has = |files: &[Candidate], group| files.iter().any(|file| file.group == Some(group));
+    let emptied = request
+        .data_paths
+        .iter()
+        .enumerate()
+        .filter(|(group, _)| has(&omitted.files, *group) && !has(&kept, *group));
+    omitted.paths.extend(emptied.map(|(_, path)| PathBuf::from(path)));
+    let losses = describe_losses(&request.data_paths, &kept, &omitted.files);
     kept.retain(|file| file.group.is_none());
-    omitted.extend(lost.into_iter().map(|file| file.path));
     (kept, losses)
 }
 
@@ -65,12 +80,7 @@ pub(super) fn archived_bytes(
     let mut total = 0_u64;
     walk(&request.folders, path, &mut |entry| {
         if !omitted.contains(entry.path) {
-            let content = if entry.file_type() == FileType::RegularFile {
-                entry.stat.st_size.unsigned_abs()
-            } else {
-                0
-            };
-            total = total.saturating_add(content).saturating_add(ENTRY_BYTES);
+            total = total.saturating_add(entry_bytes(entry));
         }
         Ok(())
     })?;
@@ -115,10 +125,10 @@ fn candidates(request: &RetentionRequest, claimed: &BTreeSet<&Path>) -> (Vec<Can
                 FileType::RegularFile => files.push(Candidate {
                     path: entry.path.to_owned(),
                     group,
-                    bytes: entry.stat.st_size.unsigned_abs().saturating_add(ENTRY_BYTES),
+                    bytes: entry_bytes(entry),
                     allocated_bytes: entry.allocated_bytes(),
                 }),
-                _ => folder_bytes += ENTRY_BYTES,
+                _ => folder_bytes += entry_bytes(entry),
             }
             Ok(())
         };
@@ -142,7 +152,11 @@ fn describe_losses(paths: &[String], kept: &[Candidate], lost: &[Candidate]) -> 
     };
     // A program without known data often leaves large files of no value.
     let others = Some(count(lost, None)).filter(|count| *count > 0 && !retained.is_empty());
-    let of_others = others.map(|count| format!("{count} of its other new files could not be retained"));
+    let largest = lost.iter().filter(|file| file.group.is_none()).max_by_key(|file| file.bytes);
+    let of_others = others.zip(largest).map(|(count, file)| {
+        let name = file.path.to_string_lossy().escape_debug().to_string();
+        format!("{count} of its other new files could not be retained; the largest is `{name:.100}`")
+    });
     paths.iter().enumerate().filter_map(of_path).chain(of_others).collect()
 }
 
