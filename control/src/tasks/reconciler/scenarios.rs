@@ -132,6 +132,21 @@ fn a_program_that_ends_seconds_after_its_start_fails_the_deploy_and_takes_no_pla
 }
 
 #[test]
+fn a_deploy_does_not_wait_for_ever_for_an_instance_that_an_earlier_one_has_placed() {
+    for behaviour in [Behaviour::NeverHealthy, Behaviour::Exits(100)] {
+        let mut simulation = deployed(&[("fra", 1)]);
+        simulation.behaviour.insert(2, behaviour);
+        simulation.target = Some((2, regions(&[("fra", 1)])));
+        simulation.step();
+        let start = simulation.now_ms + 1;
+        simulation.until(simulation.timing.healthy_deadline_ms + 5_000, |s| {
+            assert_eq!(s.healthy("fra", 1), 1, "{:#?}", s.log);
+            matches!(s.verdict_of(Some(2), Some(2), start), Verdict::Failed(_))
+        });
+    }
+}
+
+#[test]
 fn a_restart_replaces_what_runs_the_same_and_an_alike_revision_does_not() {
     let mut simulation = deployed(&[("fra", 2)]);
     let before: Vec<_> = simulation.placements.keys().cloned().collect();

@@ -12,7 +12,7 @@ use atoll_api_types::deploys::FailureCode;
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
 use atoll_api_types::states;
 use atoll_model::{InstanceId, NodeName, RegionName, ServiceName};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Lines of output that a failed deploy shows.
 pub(super) const OUTPUT_LINES_MAX: usize = 20;
@@ -313,11 +313,18 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
     let target = service.target.as_ref()?;
     let placements = service.placed.iter().map(|placed| &placed.placement);
     let skipped = lost_regions::skipped(deploy, service, situation);
+    // An instance from before the deploy need not be healthy, unless the deploy waits for it to take another one's place.
+    let is_late = situation.memory.watched_for(deploy.started_ms, situation.now_ms)
+        > situation.timing.healthy_deadline_ms;
+    let outgoing = placements
+        .clone()
+        .filter(|old| is_late && old.state == PlacementState::Run && !target.is_run_by(old));
+    let waiting = BTreeSet::from_iter(outgoing.map(|old| &old.region));
     let of_target = placements.filter(|placement| {
         target.is_run_by(placement)
             && !skipped.contains(&placement.region)
             && placement.state == PlacementState::Run
-            && !was_there(deploy, service, placement)
+            && (!was_there(deploy, service, placement) || waiting.contains(&placement.region))
     });
     for placement in of_target {
         if let Some((code, message)) = instance_failure(service, placement, situation) {
