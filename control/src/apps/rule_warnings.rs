@@ -40,7 +40,12 @@ pub(crate) fn of_deploy(
     warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
     let Some(service) = only else {
         // If the hosts change too, an abort rolls the whole app back.
-        let separate = separate_releases(&replaced).filter(|_| stored.hosts == app.hosts);
+        let undone = gives_way(change, org, &stored);
+        let has_new_code = |one: &&Replacement<'_>| {
+            standing(change, &one.service, undone.as_ref()).is_none_or(|old| !old.spec.runs_like(one.new))
+        };
+        let is_separate = stored.hosts == app.hosts && replaced.iter().filter(has_new_code).count() > 1;
+        let separate = separate_releases(&replaced).filter(|_| is_separate);
         warnings.extend(missing_authorizers(change, org, app).into_iter().chain(separate));
         warnings.extend(super::aliases::move_warnings(change, org, app));
         warnings.extend(stopped_selections(change, org, app));

@@ -93,15 +93,25 @@ impl PrivateInstances {
 pub(in crate::apps) fn warnings(change: &Change<'_>, latest: &Deploy) -> BTreeMap<ServiceName, String> {
     let private = PrivateInstances::of(change, latest);
     let warning = |Leftover { service: name, .. }: &Leftover| {
-        let target = change.get_raw::<Service>(&format!("{}/{}/{name}", latest.org, latest.app))?.target?;
+        let Service { cluster, target, release, .. } =
+            change.get_raw(&format!("{}/{}/{name}", latest.org, latest.app))?;
+        let Revision { spec, number, .. } = change.get(RevisionKey(&cluster, &target?))?;
         let hosts = change.get::<App>(AppKey(&latest.org, &latest.app))?.hosts;
         let is_closed = |route: &RouteSpec| {
             route.targets().any(|(service, _)| service == name) && private.closes(route, name)
         };
-        let is_missed = (private.withholds(name) && spec_of(change, latest, name, &target)?.public)
+        let is_missed = (private.withholds(name) && spec.public)
             || hosts.iter().flat_map(|host| &host.routes).any(is_closed);
-        let text =
-            format!("`{name}` stays closed to visitors until its private instances have been replaced");
+        let remedy = match release {
+            Some(_) => format!(
+                ", and so does its release: if that revision can't start, run `atoll release promote {}/{name}`",
+                latest.app
+            ),
+            None => String::new(),
+        };
+        let text = format!(
+            "`{name}` stays closed to visitors until revision {number} has replaced its private instances{remedy}"
+        );
         is_missed.then(|| (name.clone(), text))
     };
     private.0.iter().filter_map(warning).collect()
