@@ -58,6 +58,12 @@ fn written_at(metadata: &Metadata) -> Option<SystemTime> {
     metadata.modified().ok().max(metadata.created().ok())
 }
 
+/// Whether a file is a picture or a document, by its name.
+pub(crate) fn is_media(file: &Path) -> bool {
+    file.extension()
+        .is_some_and(|ending| MEDIA_ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)))
+}
+
 /// The paths that a copy of one needs: a SQLite database may have a log or a journal.
 pub(crate) fn with_journals(path: &str, is_sqlite: bool) -> Vec<String> {
     let endings: &[&str] = if is_sqlite { &["", "-wal", "-journal"] } else { &[""] };
@@ -171,7 +177,7 @@ impl EphemeralData {
             .filter(|folder| folder.len() > 1 && !folder.contains(char::is_control))?;
         let is_of_tool = folder.split('/').any(|name| name.starts_with('.'))
             || SYSTEM_FOLDERS.iter().any(|system| file.starts_with(system));
-        (MEDIA_ENDINGS.contains(&ending.as_str()) || (TEXT_ENDINGS.contains(&ending.as_str()) && !is_of_tool))
+        (is_media(file) || (TEXT_ENDINGS.contains(&ending.as_str()) && !is_of_tool))
             .then(|| Self { kind: "files in", path: format!("{folder}/") })
     }
 

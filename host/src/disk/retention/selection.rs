@@ -1,5 +1,6 @@
 //! Chooses the files to retain where there is no room for all. It does no I/O.
 
+use crate::disk::ephemeral_data::is_media;
 use atoll_bundle::is_database_file;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -42,8 +43,13 @@ impl Candidate {
         is_database_file(name.trim_end_matches("-wal").trim_end_matches("-journal"))
     }
 
+    /// A search lists only so many databases and folders, and the further ones are no less valuable.
+    fn is_data(&self) -> bool {
+        self.group.is_some() || self.is_database() || is_media(&self.path)
+    }
+
     /// The database of which it is the log or the journal.
-    fn journal_of(&self) -> Option<PathBuf> {
+    pub(super) fn journal_of(&self) -> Option<PathBuf> {
         let path = self.path.to_str()?;
         path.strip_suffix("-wal").or_else(|| path.strip_suffix("-journal")).map(PathBuf::from)
     }
@@ -52,16 +58,27 @@ impl Candidate {
 /// Returns the files that fit, and the others. Those are removed first, so their space counts as free. Databases go first,
 /// and of each kind the small files.
 pub(super) fn select(mut files: Vec<Candidate>, room: Room) -> (Vec<Candidate>, Vec<Candidate>) {
+    let sizes = BTreeMap::from_iter(
+        files.iter().filter(|file| file.is_database()).map(|file| (file.path.clone(), file.bytes)),
+    );
     files.sort_by_cached_key(|file| {
-        (!file.is_database(), file.group.is_none(), file.journal_of().is_some(), file.bytes)
+        // A log comes right after its database, which is incomplete without it.
+        let database = file.journal_of().and_then(|path| Some((*sizes.get(&path)?, path)));
+        let is_journal = database.is_some();
+        (
+            !file.is_database(),
+            !file.is_data(),
+            database.unwrap_or_else(|| (file.bytes, file.path.clone())),
+            is_journal,
+        )
     });
     let mut lost = BTreeSet::new();
     let mut free_bytes =
         room.free_bytes + files.iter().map(|file| i128::from(file.allocated_bytes)).sum::<i128>();
     let (mut total, mut groups) = (room.claimed_bytes, BTreeMap::new());
     files.into_iter().partition(|file| {
-        let group: &mut u64 = groups.entry(file.group).or_default();
-        let limit = if file.group.is_some() { UNCLAIMED_BYTES_MAX } else { OTHER_BYTES_MAX };
+        let group: &mut u64 = groups.entry((file.group, file.is_data())).or_default();
+        let limit = if file.is_data() { UNCLAIMED_BYTES_MAX } else { OTHER_BYTES_MAX };
         let (next, rest) = (total.saturating_add(file.bytes), free_bytes - i128::from(file.allocated_bytes));
         let needed = next.saturating_add(if file.is_database() { 0 } else { room.folder_bytes });
         // A log is of no use without its database.
@@ -107,6 +124,30 @@ mod tests {
         assert_eq!(kept(&files, -2_000), "a.db a.db-wal b.png other");
         assert_eq!(kept(&[("a.db", 40), ("a.db-wal", 20), ("a.png", 20)], -2_000), "a.png");
         assert_eq!(kept(&files, 51), "a.db a.db-wal b.png a.png other");
+    }
+
+    #[test]
+    fn unlisted_databases_and_pictures_count_as_data() {
+        let kept = |free: i128| {
+            let files =
+                [("b.db", 12), ("a.db", 11), ("a.db-wal", 20), ("a.jpg", 70), ("scratch", 60), ("more", 61)];
+            let file = |(name, size): (&str, u64)| Candidate {
+                path: name.into(),
+                group: None,
+                bytes: size << 20,
+                allocated_bytes: 0,
+            };
+            let room = Room {
+                free_bytes: free << 20,
+                assured_bytes: SMALL_BYTES_MAX,
+                claimed_bytes: 0,
+                folder_bytes: 0,
+            };
+            let (kept, _) = select(files.map(file).into(), room);
+            Vec::from_iter(kept.iter().map(|file| file.path.display().to_string())).join(" ")
+        };
+        assert_eq!(kept(0), "a.db a.db-wal");
+        assert_eq!(kept(1_000), "a.db a.db-wal b.db a.jpg scratch");
     }
 
     #[test]

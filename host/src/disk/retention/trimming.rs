@@ -150,14 +150,28 @@ fn describe_losses(paths: &[String], kept: &[Candidate], lost: &[Candidate]) -> 
         (0, _) => Some(loss(path, &retained, &cause)),
         (kept, lost) => Some(format!("`{path}` has lost {lost} of its {} files: {cause}", kept + lost)),
     };
-    // A program without known data often leaves large files of no value.
-    let others = Some(count(lost, None)).filter(|count| *count > 0 && !retained.is_empty());
+    let others = Some(count(lost, None)).filter(|count| *count > 0);
     let largest = lost.iter().filter(|file| file.group.is_none()).max_by_key(|file| file.bytes);
     let of_others = others.zip(largest).map(|(count, file)| {
-        let name = file.path.to_string_lossy().escape_debug().to_string();
+        let name = escaped(&file.path);
         format!("{count} of its other new files could not be retained; the largest is `{name:.100}`")
     });
-    paths.iter().enumerate().filter_map(of_path).chain(of_others).collect()
+    let unlisted =
+        BTreeSet::from_iter(kept.iter().filter(|file| file.group.is_none()).map(|file| &file.path));
+    let incomplete =
+        Vec::from_iter(lost.iter().filter_map(Candidate::journal_of).filter(|one| unlisted.contains(one)));
+    let of_logs = incomplete.first().map(|first| {
+        format!(
+            "{} retained databases lack their logs, and are incomplete; one is `{:.100}`",
+            incomplete.len(),
+            escaped(first)
+        )
+    });
+    paths.iter().enumerate().filter_map(of_path).chain(of_others).chain(of_logs).collect()
+}
+
+fn escaped(path: &Path) -> String {
+    path.to_string_lossy().escape_debug().to_string()
 }
 
 /// The line for a path of which nothing is retained.
