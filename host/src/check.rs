@@ -7,7 +7,7 @@ use crate::process::first::FirstProcess;
 use crate::process::signal_group;
 use crate::procfs::{self, Listener, NotOurs};
 use atoll_model::CheckKind;
-use atoll_process::network::connect;
+use atoll_process::network::{PortBinding, connect};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::io;
@@ -68,6 +68,9 @@ pub(crate) enum CheckError {
         "nothing listens on port {0} of the container yet; if its program uses another, pass it $PORT, or set `port`"
     )]
     InContainer(u16),
+    /// The program has not bound its UDP port.
+    #[error("nothing listens on UDP port {0} yet; if the program uses another, pass it $PORT, or set `port`")]
+    Unbound(u16),
     /// The kernel completes handshakes, but the program does not take the connections.
     #[error("port {0} is open, but the program has not accepted a connection yet")]
     NotAccepted(u16),
@@ -209,6 +212,13 @@ impl Target {
         };
         let outcome = tokio::time::timeout(Duration::from_millis(timeout_ms), asked).await;
         outcome.map_err(|_| late)?
+    }
+
+    /// Looks for the UDP port among the sockets of the program's network, since UDP has no handshake. It blocks.
+    pub(crate) fn check_udp_binding(&self) -> Result<(), CheckError> {
+        let network = self.network.as_ref().and_then(|first| first.network().ok());
+        let is_bound = network.is_some_and(|network| network.udp_binding(self.port) != PortBinding::Unbound);
+        is_bound.ok_or(CheckError::Unbound(self.port))
     }
 
     /// Waits until the backlog is empty or has shrunk. Only `accept` removes a connection from it, even a closed one.

@@ -4,6 +4,7 @@ mod actions;
 mod adoption;
 mod build;
 mod calls;
+mod checks;
 mod container;
 mod container_disk;
 mod context;
@@ -40,10 +41,10 @@ use crate::process::{ExitInfo, Process, SavedProcess};
 use crate::state::InstanceRecord;
 use crate::streams::{ExecContext, Isolation};
 use crate::supervisor::{
-    Action, AdoptedProcesses, DesiredState, Event, Millis, Policy, State, Supervisor, Timing, View,
+    Action, AdoptedProcesses, DesiredState, Event, Millis, Policy, State, Supervisor, View,
 };
 use crate::volumes::size::SizeLimit;
-use atoll_model::{Check, CheckKind, InstanceId, Kind};
+use atoll_model::{Check, InstanceId, Kind};
 use atoll_process::clock::unix_ms;
 use atoll_wire::sidecar::SidecarStatus;
 use build::BuildState;
@@ -124,7 +125,7 @@ impl Instance {
     ) -> io::Result<(Self, mpsc::Sender<Event>)> {
         let folder = context.folder_of(&saved.instance);
         atoll_process::files::private_dir(&folder)?;
-        let checks = checks_of(&saved);
+        let checks = checks::checks_of(&saved);
         let program = adopt_program(&saved);
         let sidecar = saved.sidecar.as_ref().and_then(|p| Process::adopt(p.pid, p.start_time));
         context
@@ -372,41 +373,13 @@ async fn ended(process: &mut Option<Process>, deadline: Option<Instant>) -> Exit
     }
 }
 
-/// The checks of an instance. By default its ports must accept connections, and its image's check must pass. Without
-/// either, the program just has to run.
-fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
-    let spec = &saved.spec;
-    if !spec.checks.is_empty() {
-        return spec.checks.clone();
-    }
-    let named = spec.ports.iter().map(|(name, named)| (Some(name.clone()), named.protocol));
-    let ports = [(None, spec.protocol)]
-        .into_iter()
-        .chain(named)
-        .filter(|(_, protocol)| protocol.accepts_connections());
-    let check = |(port, _)| Check {
-        kind: CheckKind::Tcp,
-        port,
-        every_ms: 1_000,
-        timeout_ms: 1_000,
-        grace_ms: 10_000,
-        up: 1,
-        down: 3,
-    };
-    ports.map(check).chain(saved.image_check.clone()).collect()
-}
-
-const fn timing_of(check: &Check) -> Timing {
-    Timing { every_ms: check.every_ms, grace_ms: check.grace_ms, up: check.up, down: check.down }
-}
-
 fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Policy {
     Policy {
         drain_ms: saved.spec.drain_ms,
         drain_min_ms: config.drain_min_ms,
         stop_grace_ms: config.stop_timeout_ms(&saved.spec),
         sidecar_grace_ms: config.stop_grace_ms,
-        checks: checks.iter().map(timing_of).collect(),
+        checks: checks.iter().map(checks::timing_of).collect(),
         rejoin_ms: saved.spec.rejoin_ms.unwrap_or(0),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,
         once: saved.is_job,

@@ -297,7 +297,7 @@ fn check_without_http(
     let (is_wrong, what): (fn(&CheckKind) -> bool, _) = match protocol {
         Protocol::Udp => (
             |kind| !matches!(kind, CheckKind::Exec { .. }),
-            "a service that speaks udp has checks of kind \"exec\"; without one it is healthy while it runs",
+            "a service that speaks udp has checks of kind \"exec\", because no handshake shows that it serves",
         ),
         _ => (
             |kind| matches!(kind, CheckKind::Http(_) | CheckKind::Grpc { .. }),

@@ -1,17 +1,15 @@
 //! Carries out the supervisor's decisions.
 
-use super::driver::ProbeCommand;
 use super::{Instance, Report, remove_folder, saved_process};
-use crate::check::{CheckError, exec};
 use crate::container;
 use crate::process::parse_signal;
 use crate::program::{self, ProgramError};
-use crate::supervisor::{Action, CheckFailure, Event, ProcessKind};
-use atoll_model::{CheckKind, ServiceSpec};
+use crate::supervisor::{Action, Event, ProcessKind};
+use atoll_model::ServiceSpec;
 use rustix::process::Signal;
 use std::process::Command;
 use std::sync::PoisonError;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::warn;
 
 /// How long the removal of an instance waits until its output is queued for collectors.
@@ -51,41 +49,6 @@ impl Instance {
             Action::Finished => self.finish().await,
         }
         None
-    }
-
-    fn check(&mut self, index: usize, run: u32) {
-        let (Some(check), Some(target)) = (self.checks.get(index).cloned(), self.program.target.clone())
-        else {
-            return;
-        };
-        let (pause_end, began) = (self.program.pause_end.clone(), Instant::now());
-        let answer = move |outcome: Result<(), CheckError>| match outcome {
-            Err(_) if pause_end.is_after(began) => Event::CheckSkipped { check: index, run },
-            outcome => Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) },
-        };
-        if let CheckKind::Exec { run: words } = &check.kind {
-            let (command, words) = (self.driver().probe_command(self, words), words.clone());
-            self.tasks.spawn(async move {
-                let outcome = match command {
-                    Ok(ProbeCommand::Local(command)) => exec(*command, &words, check.timeout_ms).await,
-                    Ok(ProbeCommand::InContainer { engine, name, words }) => {
-                        container::exec(&engine, &name, &words, check.timeout_ms).await.map(drop)
-                    }
-                    Err(cause) => Err(CheckError::Exec(cause)),
-                };
-                answer(outcome)
-            });
-            return;
-        }
-        let named = check.port.as_ref().and_then(|name| self.saved.spec.ports.get(name));
-        let target = match named {
-            Some(named) => target.at_named_port(named.port),
-            None if self.saved.spec.checks.is_empty() && self.saved.spec.protocol.is_http() => {
-                target.awaiting_accept()
-            }
-            None => target,
-        };
-        self.tasks.spawn(async move { answer(target.check(check.kind, check.timeout_ms).await) });
     }
 
     /// A command that runs beside the program, in its folder and with its environment.
@@ -190,10 +153,4 @@ impl Instance {
         };
         let _removed = tokio::task::spawn_blocking(remove).await;
     }
-}
-
-fn failure_of(error: CheckError) -> CheckFailure {
-    use CheckError::{Body, Exec, Grpc, Path, Status};
-    let is_answer = matches!(error, Status { .. } | Body { .. } | Grpc(..) | Exec(_) | Path(_));
-    CheckFailure { why: error.to_string(), is_unanswered: !is_answer }
 }

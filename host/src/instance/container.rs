@@ -129,8 +129,6 @@ impl Instance {
         saved.disk_warning = facts.disk_warning.or_else(|| saved.disk_warning.take());
         self.program.guest = facts.guest;
         saved.image_check = facts.check.filter(|_| !saved.is_job);
-        self.checks = super::checks_of(saved);
-        self.supervisor.set_checks(self.checks.iter().map(super::timing_of).collect());
     }
 
     /// The words of a command that runs in the container, with its variables but the secrets filled in.

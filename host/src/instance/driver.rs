@@ -35,6 +35,11 @@ pub(super) trait RuntimeDriver: Sync {
         if is_isolated { target.in_network(first.clone()) } else { target }
     }
 
+    /// Whether the program's sockets, and no others, are in a network namespace that the host can read.
+    fn sees_sockets(&self, is_isolated: bool) -> bool {
+        is_isolated
+    }
+
     /// Where the commands of `atoll exec` and of backups run.
     fn exec_isolation(&self, instance: &Instance) -> Isolation {
         let inner = instance.program.isolation.clone();
@@ -140,6 +145,10 @@ impl RuntimeDriver for MicroVmDriver {
         Box::pin(async move { Err(obstacle.to_owned()) })
     }
 
+    fn sees_sockets(&self, _is_isolated: bool) -> bool {
+        false
+    }
+
     fn stop_signal(&self, _instance: &Instance) -> Signal {
         Signal::TERM
     }
@@ -162,6 +171,10 @@ impl RuntimeDriver for ContainerDriver {
 
     fn check_target(&self, target: Target, first: &FirstProcess, _is_isolated: bool) -> Target {
         target.in_container(first.clone())
+    }
+
+    fn sees_sockets(&self, _is_isolated: bool) -> bool {
+        true
     }
 
     fn exec_isolation(&self, instance: &Instance) -> Isolation {

@@ -103,6 +103,7 @@ impl Instance {
                 let family = ProcessFamily::new(pid, INSTANCE_VARIABLE, self.saved.instance.as_str());
                 self.program.target = Some(target(&self.saved, family, &self.program.container));
                 self.program.process = Some(process);
+                self.choose_checks();
                 self.find_container();
                 self.watch_build();
                 self.watch_volume_sizes();

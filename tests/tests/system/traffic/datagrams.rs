@@ -208,3 +208,32 @@ protocol = "udp"
     client.send(b"crash").unwrap();
     wait_until("its successor answers", SOON, || ask(&client, "start").is_some_and(|start| start != first));
 }
+
+#[test]
+fn a_revision_that_never_binds_its_port_does_not_replace_one_that_serves() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let manifest = |bound: u16| {
+        let text = format!(
+            r#"manifest = 2
+app = "echo"
+regions.cdg.min = 1
+udp = [{{ listen = {port}, to = "main" }}]
+[service.main]
+run = ["python3", "-c", """import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(('', {bound}))
+while True: server.sendto(*server.recvfrom(99))"""]
+files = []
+protocol = "udp"
+port = 5000
+"#
+        );
+        platform.manifest("echo", &text)
+    };
+    platform.deploy(&manifest(5000));
+    let failed = platform.atoll().run_in(&manifest(5001), &["deploy"]).expect_code(3);
+    assert!(failed.stderr.contains("nothing listens on UDP port 5000"), "{}", failed.stderr);
+    let client = client((Ipv4Addr::LOCALHOST, port).into());
+    assert_eq!(wait_for("the first revision answers", SOON, || ask(&client, "ping")), "ping");
+}
