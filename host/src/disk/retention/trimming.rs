@@ -6,7 +6,7 @@ use super::archive::{PackError, entry_bytes};
 use super::selection::{Candidate, Room, UNCLAIMED_BYTES_MAX, select};
 use crate::disk::DiskSpace;
 use crate::disk::ephemeral_data::with_journals;
-use crate::disk::writable::{Entry, WritableFolder, measure, remove_files, walk};
+use crate::disk::writable::{Entry, WritableFolder, remove_files, walk};
 use atoll_model::size::format_size;
 use rustix::fs::FileType;
 use std::collections::BTreeSet;
@@ -14,11 +14,11 @@ use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// What does not fit. An archive must skip it, because the host may be unable to remove the files of a container.
+/// The files that an archive has no room for. It must skip them, because the host may be unable to remove a container's.
 #[derive(Debug, Default)]
 pub(super) struct Omissions {
     pub files: Vec<Candidate>,
-    /// Those of the files, and of the data that has no file left.
+    /// The paths of the omitted files, and the data paths that have no file left.
     pub paths: BTreeSet<PathBuf>,
 }
 
@@ -49,8 +49,8 @@ pub(super) fn trim(
     if request.folders.iter().any(|folder| device(&folder.source) != device(destination)) {
         files.iter_mut().for_each(|file| file.allocated_bytes = 0);
     }
-    let sizes = claimed.iter().filter_map(|path| measure(&request.folders, path).ok());
-    let claimed_bytes = sizes.fold(0, |sum: u64, usage| sum.saturating_add(usage.bytes));
+    let sizes = claimed.iter().filter_map(|path| archived_bytes(request, path, &omitted.paths).ok());
+    let claimed_bytes = sizes.fold(0, u64::saturating_add);
     let room = Room { free_bytes: free_bytes(), assured_bytes, claimed_bytes, folder_bytes };
     let (mut kept, lost) = select(files, room);
     let removed = BTreeSet::from_iter(lost.iter().map(|file| file.path.as_path()));
