@@ -315,7 +315,9 @@ pub(crate) fn fail(
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };
     deploy.state_ms = context.now_ms;
     (deploy.cause, deploy.output) = (Some(cause), output);
-    deploy.warnings.extend(records::private_instances::warnings(change, &deploy).into_values());
+    for service in change.list(&format!("{}/{}/", deploy.org, deploy.app)) {
+        deploy.warnings.extend(records::private_instances::warning(change, &deploy, &service));
+    }
     change.put(&deploy)?;
     if undo {
         records::publish(change, context, &deploy.org, &deploy.app)?;

@@ -22,7 +22,7 @@ pub(crate) fn warnings(
         )
     });
     let private = latest_deploy(store, &cluster.org, &cluster.app)
-        .and_then(|deploy| private_instances::warnings(store, &deploy).remove(&cluster.service));
+        .and_then(|deploy| private_instances::warning(store, &deploy, &store.get(cluster)?));
     withheld.into_iter().chain(private).chain(of_edges(world, &cluster.service, listeners)).collect()
 }
 

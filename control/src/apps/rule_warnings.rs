@@ -33,17 +33,15 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return warnings };
     warnings.extend(replaced.iter().filter_map(untested_settings));
     warnings.extend(replaced.iter().filter_map(opaque_release));
-    warnings.extend(replaced.iter().filter_map(|one| late_opening(change, &stored, one)));
+    warnings.extend(replaced.iter().filter_map(late_opening));
     warnings.extend(replaced.iter().filter_map(changed_identity));
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
     warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
     let Some(service) = only else {
         // If the hosts change too, an abort rolls the whole app back.
-        let undone = gives_way(change, org, &stored);
-        let has_new_code = |one: &&Replacement<'_>| {
-            standing(change, &one.service, undone.as_ref()).is_none_or(|old| !old.spec.runs_like(one.new))
-        };
+        let has_new_code =
+            |one: &&Replacement<'_>| one.standing.as_ref().is_none_or(|old| !old.runs_like(one.new));
         let is_separate = stored.hosts == app.hosts && replaced.iter().filter(has_new_code).count() > 1;
         let separate = separate_releases(&replaced).filter(|_| is_separate);
         warnings.extend(missing_authorizers(change, org, app).into_iter().chain(separate));
@@ -106,7 +104,7 @@ pub(crate) fn opaque_port((name, spec): (&ServiceName, &ServiceSpec)) -> Option<
 }
 
 /// Warns of settings that proxies have once for each service, and so only get when a release is promoted.
-fn untested_settings(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn untested_settings(Replacement { service, old, new, .. }: &Replacement<'_>) -> Option<String> {
     let ServiceSpec { limits, balance, traffic, allow, listeners, .. } = ServiceSpec::clone(new);
     let keys = ServiceSpec { limits, balance, traffic, allow, listeners, ..old.clone() }.changed_keys(old);
     (starts_release(service, new) && !keys.is_empty()).then(|| {
@@ -166,13 +164,8 @@ fn stopped_selections(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> 
 }
 
 /// A release publishes its service as the present revision has it.
-fn late_opening(
-    change: &Change<'_>,
-    app: &App,
-    Replacement { service, new, .. }: &Replacement<'_>,
-) -> Option<String> {
-    let undone = gives_way(change, &app.org, app);
-    let old = standing(change, service, undone.as_ref())?.spec;
+fn late_opening(Replacement { service, standing, new, .. }: &Replacement<'_>) -> Option<String> {
+    let old = standing.as_ref()?;
     (new.public && !old.public && starts_release(service, new))
         .then(|| format!("`{}` becomes public only when its release is promoted", service.cluster.service))
 }
@@ -211,19 +204,25 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
 struct Replacement<'a> {
     service: Service,
     old: ServiceSpec,
+    /// The same as `old`, unless that belongs to a deploy which this one undoes.
+    standing: Option<ServiceSpec>,
     new: &'a ServiceSpec,
 }
 
 fn replaced_services<'a>(change: &Change<'_>, org: &OrgName, app: &'a CompiledApp) -> Vec<Replacement<'a>> {
+    let undone = change.get::<App>(AppKey(org, &app.app)).and_then(|stored| gives_way(change, org, &stored));
     let with_spec = |service: Service| {
         let (old, new) =
             (super::records::target_of(change, &service)?, app.services.get(&service.cluster.service)?);
-        (!old.spec.runs_like(new)).then_some(Replacement { service, old: old.spec, new })
+        (!old.spec.runs_like(new)).then(|| {
+            let standing = standing(change, &service, undone.as_ref()).map(|revision| revision.spec);
+            Replacement { service, old: old.spec, standing, new }
+        })
     };
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(with_spec).collect()
 }
 
-fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn changed_identity(Replacement { service, old, new, .. }: &Replacement<'_>) -> Option<String> {
     let name = &service.cluster.service;
     let paths = match new.image.is_none() && !new.volumes.is_empty() {
         true => ". So does the path of its volumes, so absolute paths that it has stored stop working",
@@ -243,7 +242,7 @@ fn changed_identity(Replacement { service, old, new }: &Replacement<'_>) -> Opti
 }
 
 /// Warns that callers know a service's ports from its previous revision until a release is promoted.
-fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn new_ports_in_release(Replacement { service, old, new, .. }: &Replacement<'_>) -> Option<String> {
     let before = declared_ports(old);
     let added = Vec::from_iter(declared_ports(new).into_keys().filter(|number| !before.contains_key(number)));
     (!added.is_empty() && starts_release(service, new)).then(|| {
@@ -257,7 +256,7 @@ fn new_ports_in_release(Replacement { service, old, new }: &Replacement<'_>) -> 
 }
 
 /// Warns that callers go by a service's new ports as soon as its deploy begins, while its previous instances still serve.
-fn changed_ports(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+fn changed_ports(Replacement { service, old, new, .. }: &Replacement<'_>) -> Option<String> {
     let (before, after) = (declared_ports(old), declared_ports(new));
     let is_lost = |(number, (_, is_http)): &(&u16, &(Option<&str>, bool))| {
         after.get(number).is_none_or(|(_, speaks_http)| speaks_http != is_http)

@@ -1,9 +1,8 @@
 //! Keeps new clients of the edges' ports from instances that an app no longer wants. The password that a public port
 //! needs may come with the same deploy, and these instances would serve without it.
 
-use super::undone_rules::is_wanted;
+use super::undone_rules::outgoing;
 use crate::state::store::Change;
-use crate::state::store::objects::{Placement, PlacementState};
 use atoll_model::{ClusterName, Kind, Listener, NodeName};
 use atoll_wire::record;
 
@@ -15,14 +14,13 @@ pub(crate) fn withhold(
     listeners: &mut Vec<Listener>,
 ) -> Option<NodeName> {
     listeners.first()?;
-    let is_outgoing = |one: &Placement| one.state == PlacementState::Run && !is_wanted(change, one);
-    let outgoing = change.list::<Placement>(&format!("{cluster}/")).into_iter().find(is_outgoing)?;
+    let instance = outgoing(change, &format!("{cluster}/")).into_iter().next()?;
     let record = change.desired::<record::Cluster>(Kind::CLUSTER, "", &cluster.to_string());
     let published =
         Vec::from_iter(record.iter().flat_map(|it| &it.listeners).filter_map(record::Listener::read));
     let wanted = listeners.clone();
     listeners.retain_mut(|listener| confine(listener, &published));
-    (*listeners != wanted).then_some(outgoing.host)
+    (*listeners != wanted).then_some(instance.host)
 }
 
 /// Limits a port to the clients that `published` ones let in, and returns whether any are left.

@@ -1,13 +1,13 @@
 //! Keeps visitors from the private instances that a rollback starts, or that an undone deploy has left behind.
 
-use super::undone_rules::{is_wanted, runs_any};
+use super::undone_rules::{outgoing, runs_any};
 use crate::apps::public_ports::{Ports, Side};
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
-use crate::state::store::objects::{App, Deploy, DeployState, Placement, PlacementState, Revision, Service};
+use crate::state::store::objects::{App, Deploy, DeployState, Placement, Revision, Service};
 use atoll_model::route::{DirectResponse, RouteSpec};
 use atoll_model::{ClusterName, HostSpec, RevisionId, ServiceName, ServiceSpec};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The instances that undone deploys have left behind. Visitors get only to the ports that those deploys made public.
 #[derive(Debug, Default)]
@@ -22,27 +22,35 @@ struct Leftover {
 }
 
 impl PrivateInstances {
-    /// Looks at the deploys since the last one that has replaced each service. `latest` is the app's present one.
+    /// Those of all services. `latest` is the app's present deploy.
     pub(super) fn of(change: &Change<'_>, latest: &Deploy) -> Self {
+        Self::among(change, latest, &outgoing(change, &format!("{}/{}/", latest.org, latest.app)))
+    }
+
+    /// Looks at the deploys since the last one that has replaced the service of each outgoing instance.
+    fn among(change: &Change<'_>, latest: &Deploy, instances: &[Placement]) -> Self {
         let mut found = Self::default();
+        let mut services = BTreeSet::from_iter(instances.iter().map(|one| &one.cluster.service));
+        if services.is_empty() {
+            return found;
+        }
         let past =
             change.get::<App>(AppKey(&latest.org, &latest.app)).map(|app| app.past).unwrap_or_default();
         let earlier = past.iter().rev().filter_map(|id| change.get::<Deploy>(DeployKey(&latest.org, id)));
-        let mut replaced = BTreeSet::new();
         for deploy in [latest.clone()].into_iter().chain(earlier) {
-            for name in deploy.services.keys() {
-                match deploy.state {
-                    _ if replaced.contains(name) => {}
-                    DeployState::Running => {}
-                    DeployState::Serving | DeployState::Done => {
-                        if has_replaced(change, &deploy, name) {
-                            replaced.insert(name.clone());
-                        }
-                    }
-                    DeployState::RolledBack | DeployState::Failed => {
-                        found.0.extend(left_behind(change, &deploy, name))
-                    }
+            match deploy.state {
+                DeployState::Running => {}
+                DeployState::Serving | DeployState::Done => {
+                    services.retain(|name| !has_replaced(change, &deploy, name));
                 }
+                DeployState::RolledBack | DeployState::Failed => {
+                    found.0.extend(
+                        services.iter().filter_map(|name| left_behind(change, &deploy, name, instances)),
+                    );
+                }
+            }
+            if services.is_empty() {
+                break;
             }
         }
         found
@@ -89,37 +97,36 @@ impl PrivateInstances {
     }
 }
 
-/// Names the services that should be public, and that visitors can't reach yet. `latest` is the app's present deploy.
-pub(in crate::apps) fn warnings(change: &Change<'_>, latest: &Deploy) -> BTreeMap<ServiceName, String> {
-    let private = PrivateInstances::of(change, latest);
-    let warning = |Leftover { service: name, .. }: &Leftover| {
-        let Service { cluster, target, release, .. } =
-            change.get_raw(&format!("{}/{}/{name}", latest.org, latest.app))?;
-        let Revision { spec, number, .. } = change.get(RevisionKey(&cluster, &target?))?;
-        let hosts = change.get::<App>(AppKey(&latest.org, &latest.app))?.hosts;
-        let is_closed = |route: &RouteSpec| {
-            route.targets().any(|(service, _)| service == name) && private.closes(route, name)
-        };
-        let is_missed = (private.withholds(name) && spec.public)
-            || hosts.iter().flat_map(|host| &host.routes).any(is_closed);
-        let remedy = match release {
-            Some(_) => format!(
-                ", and so does its release: if that revision can't start, run `atoll release promote {}/{name}`",
-                latest.app
-            ),
-            None => String::new(),
-        };
-        let text = format!(
-            "`{name}` stays closed to visitors until revision {number} has replaced its private instances{remedy}"
-        );
-        is_missed.then(|| (name.clone(), text))
+/// The warning for a service that should be public, and that visitors can't reach yet. `latest` is the app's present deploy.
+pub(in crate::apps) fn warning(change: &Change<'_>, latest: &Deploy, service: &Service) -> Option<String> {
+    let Service { cluster, target, release, .. } = service;
+    let name = &cluster.service;
+    let private = PrivateInstances::among(change, latest, &outgoing(change, &format!("{cluster}/")));
+    private.0.first()?;
+    let Revision { spec, number, .. } = change.get(RevisionKey(cluster, target.as_ref()?))?;
+    let hosts = change.get::<App>(AppKey(&latest.org, &latest.app))?.hosts;
+    let is_closed = |route: &RouteSpec| {
+        route.targets().any(|(service, _)| service == name) && private.closes(route, name)
     };
-    private.0.iter().filter_map(warning).collect()
+    let is_missed =
+        (private.withholds(name) && spec.public) || hosts.iter().flat_map(|host| &host.routes).any(is_closed);
+    let remedy = match release {
+        Some(_) => format!(
+            ", and so does its release: if that revision can't start, run `atoll release promote {}/{name}`",
+            latest.app
+        ),
+        None => String::new(),
+    };
+    is_missed.then(|| {
+        format!(
+            "`{name}` stays closed to visitors until revision {number} has replaced its private instances{remedy}"
+        )
+    })
 }
 
 /// Whether a deploy that has served has waited for a service's instances. The start of a release leaves the present ones.
 fn has_replaced(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> bool {
-    let revisions = &deploy.services[name];
+    let Some(revisions) = deploy.services.get(name) else { return false };
     let spec = revisions.to.as_ref().and_then(|id| spec_of(change, deploy, name, id));
     let may_release = deploy.rollback.is_none() && deploy.promotes.is_none() && revisions.from.is_some();
     (revisions.from != revisions.to || deploy.repairs.contains(name))
@@ -129,16 +136,19 @@ fn has_replaced(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> boo
 /// What a deploy has started for a service, if that still runs although it is no longer wanted.
 ///
 /// COMPAT(3a0bc0ae): before `manifest = 2`, an undone deploy opens at once what it has closed.
-fn left_behind(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> Option<Leftover> {
+fn left_behind(
+    change: &Change<'_>,
+    deploy: &Deploy,
+    name: &ServiceName,
+    outgoing: &[Placement],
+) -> Option<Leftover> {
     let revisions = deploy.services.get(name).filter(|one| one.from != one.to)?;
     let [from, to] = [&revisions.from, &revisions.to].map(|id| spec_of(change, deploy, name, id.as_ref()?));
     let started = to.filter(|to| to.network_identity && from.is_some_and(|from| !from.runs_like(to)))?;
-    let serves = |one: &Placement| {
-        one.state == PlacementState::Run && !is_wanted(change, one) && runs_any(change, one, &revisions.to)
-    };
+    let serves = |one: &Placement| one.cluster.service == *name && runs_any(change, one, &revisions.to);
     let public_ports = deploy.public_ports.get(name).cloned().unwrap_or_default();
     let leftover = Leftover { service: name.clone(), spec: started, public_ports };
-    change.list(&format!("{}/{}/{name}/", deploy.org, deploy.app)).iter().any(serves).then_some(leftover)
+    outgoing.iter().any(serves).then_some(leftover)
 }
 
 fn spec_of(change: &Change<'_>, deploy: &Deploy, name: &ServiceName, id: &RevisionId) -> Option<ServiceSpec> {

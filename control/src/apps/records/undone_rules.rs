@@ -74,6 +74,13 @@ pub(crate) fn unwanted(change: &Change<'_>, app: &App) -> Vec<Placement> {
     placements
 }
 
+/// The instances below a key prefix that still serve, although the app no longer wants their code.
+pub(super) fn outgoing(change: &Change<'_>, prefix: &str) -> Vec<Placement> {
+    let mut placements = change.list::<Placement>(prefix);
+    placements.retain(|one| one.state == PlacementState::Run && !is_wanted(change, one));
+    placements
+}
+
 /// Whether an instance runs the code of one of these revisions of its service.
 pub(crate) fn runs_any<'r>(
     change: &Change<'_>,
