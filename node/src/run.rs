@@ -51,7 +51,7 @@ pub fn run(args: NodeArgs) -> anyhow::Result<()> {
 }
 
 async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
-    let watchdog = AbortOnDropHandle::new(tokio::spawn(service::watchdog()));
+    let mut watchdog = AbortOnDropHandle::new(tokio::spawn(service::watchdog()));
     let mut terminations = Terminations::listen()?;
     let hangups = Hangups::listen()?;
     let data_dir = config.data_dir.clone();
@@ -74,11 +74,16 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     service::ready();
     let ending = serve(&mut started, &mut terminations, supervisor.is_some()).await;
     let (is_own_restart, failed) = (matches!(ending, Ok(StopCause::Restart)), ending.err());
-    let is_replaced = if let Some(supervisor) = supervisor.filter(|_| failed.is_none())
+    let supervisor = supervisor.filter(|_| failed.is_none());
+    if supervisor.is_some() {
+        // The service ends with the supervisor. A later sign of life would start systemd's watchdog again, whose timeout
+        // restarts even a stopped service.
+        watchdog.abort();
+        let _cancelled = (&mut watchdog).await;
+    }
+    let is_replaced = if let Some(supervisor) = supervisor
         && let Some(next) = successor::next(&data_dir, &supervisor, &mut terminations, is_own_restart).await
     {
-        // The next process reports to the service manager from now on.
-        drop(watchdog);
         let is_replaced = tokio::select! {
             is_replaced = successor::hand_over(&mut started, lock, &sockets, next) => is_replaced,
             signal = terminations.next() => {

@@ -85,3 +85,31 @@ fn a_unit_restarts_without_a_refused_connection() {
     main.wait().unwrap();
     wait_until("the process that served has ended", WITHIN, || !processes::is_alive(serving[0]));
 }
+
+/// systemd starts its watchdog again at any sign of life, and restarts even a stopped unit when that times out.
+#[test]
+fn a_stopped_unit_gets_no_sign_of_life() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let held = platform.hold_down("cdg1-edge", Signal::TERM);
+    let socket = platform.scratch("unit").join("notify.sock");
+    let notified = UnixDatagram::bind(&socket).unwrap();
+    notified.set_read_timeout(Some(WITHIN)).unwrap();
+    let mut command = platform.anonymous().command();
+    command.env("WATCHDOG_USEC", "4000000");
+    let mut main = start(command, held.config_aside(), &notified, &socket);
+    let serving = processes::children(main.id())[0];
+    notified.set_nonblocking(true).unwrap();
+    let has_sign_of_life = || {
+        let mut text = [0; 4096];
+        let next = || notified.recv(&mut text).ok().map(|_| text.starts_with(b"WATCHDOG=1"));
+        Vec::from_iter(std::iter::from_fn(next)).contains(&true)
+    };
+    wait_until("the node gives a sign of life", WITHIN, has_sign_of_life);
+
+    processes::signal(main.id(), Signal::TERM);
+    assert!(main.wait().unwrap().success());
+    let _before_the_stop = has_sign_of_life();
+    wait_until("the process that served has ended", WITHIN, || !processes::is_alive(serving));
+    assert!(!has_sign_of_life());
+}
