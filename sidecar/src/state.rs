@@ -51,6 +51,8 @@ pub(crate) struct InboundConfig {
     pub(crate) protocol: Protocol,
     pub(crate) app_protocol: Option<AppProtocol>,
     pub(crate) ports: Vec<(PortName, NamedPort)>,
+    /// The ports at which it refuses the edges' clients, whom other revisions serve there.
+    pub(crate) private_ports: Vec<InboundPort>,
     /// Callers that are allowed. `None` while this is unknown: then no service may call.
     pub(crate) policy: Option<AuthorizationPolicy>,
     pub(crate) instance: HeaderValue,
@@ -194,6 +196,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         Locality::Container(network) => (port != 0, Some(network)),
         Locality::Nowhere => (false, None),
     };
+    let ports = Vec::from_iter(state.ports.iter().filter_map(|port| port.read().ok()));
     Ok(InboundConfig {
         rest: ScaleToZeroConfig {
             after,
@@ -205,7 +208,8 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         region: state.region.parse()?,
         protocol: protocol(&state.protocol)?,
         app_protocol: AppProtocol::from_name(&state.app_protocol),
-        ports: state.ports.iter().filter_map(|port| port.read().ok()).collect(),
+        private_ports: private_ports(state, &ports),
+        ports,
         policy: state.policy.as_ref().and_then(|told| policy(&cluster, told)),
         cluster,
         instance: value(&state.instance)?,
@@ -219,6 +223,16 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
 }
 
 /// COMPAT(7e089ae): a host of an earlier version sends no protocol, which means HTTP.
+fn private_ports(state: &SidecarState, ports: &[(PortName, NamedPort)]) -> Vec<InboundPort> {
+    let listed = state.policy.iter().flat_map(|policy| &policy.private_ports);
+    let own = listed.filter(|private| private.revision == state.revision);
+    own.filter_map(|private| match private.port.as_str() {
+        "" => Some(InboundPort::Main),
+        name => ports.iter().position(|(own, _)| own.as_str() == name).map(InboundPort::Named),
+    })
+    .collect()
+}
+
 fn protocol(name: &str) -> Result<Protocol, StateError> {
     match name {
         "" => Ok(Protocol::Http),

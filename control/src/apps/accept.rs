@@ -410,6 +410,7 @@ fn new_revision(
         created_ms: context.now_ms,
         failed: false,
         reverted: false,
+        public_ports: None,
         by: caller.name.clone(),
     };
     let stored = change.get::<Service>(&cluster);

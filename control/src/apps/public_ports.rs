@@ -2,9 +2,9 @@
 
 use super::checkpoints::checkpoints;
 use crate::state::store::Change;
-use crate::state::store::objects::{App, Checkpoint, Revision, ServiceChange};
+use crate::state::store::objects::{Checkpoint, Revision};
 use atoll_model::{ClusterName, HostSpec, PortName, ServiceName, ServiceSpec};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Ports of a service by name. `None` is its main port.
 pub(super) type Ports = BTreeSet<Option<PortName>>;
@@ -49,21 +49,6 @@ pub(super) fn describe(service: &ServiceName, port: Option<&PortName>) -> String
         Some(port) => format!("the port `{port}` of `{service}`"),
         None => format!("the main port of `{service}`"),
     }
-}
-
-/// The public ports of the revisions that a deploy brings, with the app's hosts. Services without any are left out.
-pub(super) fn of_changes(
-    change: &Change<'_>,
-    app: &App,
-    services: &BTreeMap<ServiceName, ServiceChange>,
-) -> BTreeMap<ServiceName, Ports> {
-    let ports = |(name, revisions): (&ServiceName, &ServiceChange)| {
-        let id = revisions.to.as_ref().filter(|_| revisions.to != revisions.from)?;
-        let Revision { spec, .. } = change.get_raw(&format!("{}/{}/{name}/{id}", app.org, app.app))?;
-        let ports = Side { spec: &spec, hosts: &app.hosts }.public_ports(name);
-        (!ports.is_empty()).then(|| (name.clone(), ports))
-    };
-    services.iter().filter_map(ports).collect()
 }
 
 /// Describes a port that edges lead to by `spec` and `hosts`, although it was private whenever `revision` ran. A revision

@@ -6,6 +6,7 @@ mod hosts;
 pub(super) mod new_ports;
 mod placements;
 pub(super) mod private_instances;
+mod private_ports;
 pub(super) mod undone_rules;
 
 pub(crate) use clusters::publish_region_clusters;
@@ -103,6 +104,7 @@ pub(crate) fn publish(
     let (mut regions, has_heuristic) = (BTreeMap::new(), !host_names::is_manifest_2(&specs));
     for (service, revision) in &mut services {
         routes::keep_selected(change, &hosts, (service, &revision.spec), context.now_ms)?;
+        private_ports::note_public_ports(change, &hosts, service)?;
     }
     for (service, revision) in &services {
         let name = &service.cluster.service;

@@ -124,6 +124,7 @@ mod tests {
                     created_ms: 0,
                     failed: number == 2,
                     reverted: false,
+                    public_ports: None,
                     by: String::new(),
                 })?;
             }

@@ -214,7 +214,6 @@ pub(super) fn start(
     let history_before = history.and_then(|history| stored.history.replace(history));
     change.put(&stored)?;
     tracing::info!(%app, deploy = %id, by = caller.name, delete, services = services.len(), "deploy accepted");
-    let public_ports = super::public_ports::of_changes(change, &stored, &services);
     let deploy = Deploy {
         id,
         org: org.clone(),
@@ -234,7 +233,6 @@ pub(super) fn start(
         source: None,
         scale_before,
         hosts_before,
-        public_ports,
         restart_before,
         waits_for: BTreeMap::new(),
         starts_first: needs.values().flatten().cloned().collect(),

@@ -365,6 +365,7 @@ async fn a_host_gets_the_bundles_of_what_is_placed_on_it() {
         created_ms: 0,
         failed: false,
         reverted: false,
+        public_ports: None,
         by: String::new(),
     };
     revision.spec.bundle = Some(Bundle { digest: list.digest().to_string(), size: list.size() });

@@ -157,6 +157,8 @@ reasons! {
     InstanceUnreachable = "instance-unreachable", 502, "connection_refused", "The instance does not accept connections.";
     /// Nothing listens at the port that a service has called.
     PortClosed = "port-closed", 502, "connection_refused", "The instance does not serve this port.";
+    /// The instance's revision keeps the port private, although another revision has made it public.
+    PortPrivate = "port-private", 503, "destination_unavailable", "No instance of a revision that serves visitors at this port is available.";
     /// The TLS handshake with an endpoint outside of the platform has failed.
     EndpointTls = "endpoint-tls", 502, "tls_certificate_error", "The endpoint's certificate is not trusted or has another name, or it does not speak TLS.";
     /// The instance closed the connection before it answered.
@@ -216,6 +218,7 @@ impl Reason {
                 | Self::Draining
                 | Self::SidecarUnreachable
                 | Self::InstanceUnreachable
+                | Self::PortPrivate
                 | Self::EndpointTls
                 | Self::ConnectTimeout
                 | Self::InstanceFull

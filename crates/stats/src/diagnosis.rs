@@ -52,7 +52,7 @@ impl Place {
             (SidecarUnreachable | SidecarReset, _) => Self::Sidecar,
             (
                 NoRegion | NoInstance | FetchFailed | InstanceHeadTooLarge | IdleTimeout | DeadlineExceeded
-                | InstanceFull | ServiceFull | PortClosed,
+                | InstanceFull | ServiceFull | PortClosed | PortPrivate,
                 _,
             ) => Self::Instance,
             _ if reason.blames_instance() => Self::Instance,

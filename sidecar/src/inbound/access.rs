@@ -42,6 +42,8 @@ pub(super) enum DenyCause {
     Protocol,
     /// The instance does not serve the port.
     Port,
+    /// The instance's revision keeps the port private.
+    PrivatePort,
     /// The policy does not allow the request.
     Policy(DenyReason),
 }
@@ -51,6 +53,7 @@ impl DenyCause {
         match self {
             Self::Policy(refused) => refused.reason(),
             Self::Port => Reason::PortClosed,
+            Self::PrivatePort => Reason::PortPrivate,
             Self::Peer | Self::Caller | Self::Cluster | Self::Protocol => Reason::NotAuthorized,
         }
     }
@@ -64,6 +67,7 @@ impl fmt::Display for DenyCause {
             Self::Cluster => f.write_str("it is for another service"),
             Self::Protocol => f.write_str("it is not what the service speaks (bytes, datagrams or HTTP)"),
             Self::Port => f.write_str("the instance has no such port"),
+            Self::PrivatePort => f.write_str("the port is private in the instance's revision"),
             Self::Policy(refused) => refused.fmt(f),
         }
     }
@@ -120,6 +124,9 @@ pub(super) fn authorize_request(
         }
     };
     authorize(policy, source.caller(), asked).map_err(DenyCause::Policy)?;
+    if source == Source::Public && serving.private_ports.contains(&port) {
+        return Err(DenyCause::PrivatePort);
+    }
     if let Some(path) = normal.filter(|path| !path.has_same_segments()) {
         head.uri = with_path(&head.uri, path.as_str()).ok_or(DenyCause::Policy(DenyReason::AmbiguousPath))?;
     }

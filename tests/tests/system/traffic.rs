@@ -21,6 +21,7 @@ mod network_conditions;
 mod network_identity;
 pub(crate) mod overload;
 pub(crate) mod ports;
+mod private_ports;
 mod region_loss;
 pub(crate) mod replay;
 pub(crate) mod resumption;

@@ -1,7 +1,7 @@
 //! Visitors never reach a revision that was private, by whichever command it comes to run.
 
 use super::hosts::{edit, end};
-use crate::state::store::objects::{Placement, PlacementState, Service};
+use crate::state::store::objects::{Placement, PlacementState, Revision, Service};
 use crate::testing::{Platform, shop};
 use atoll_model::{InstanceId, Kind};
 use atoll_wire::{Message, record};
@@ -234,4 +234,41 @@ async fn a_route_waits_only_for_failed_instances_that_had_none() {
         let (_, status) = platform.get("/v1/status/shop").await;
         assert_eq!(status.to_string().contains("`api` stays closed"), !was_routed, "{status}");
     }
+}
+
+/// The numbers of the revisions of `api` whose instances refuse visitors.
+fn refusing(platform: &Platform) -> Vec<u64> {
+    let records = platform.store.desired().into_iter();
+    let mut records = records.filter(|it| it.kind == Kind::REGION_CLUSTER && it.key == "default/shop/api");
+    let policy = record::RegionCluster::decode(records.next().unwrap().body.unwrap().as_slice()).unwrap();
+    let mut revisions = platform.store.list::<Revision>("default/shop/api/");
+    revisions.retain(|one| policy.private_ports.iter().any(|port| port.revision == one.id.as_str()));
+    let mut numbers = Vec::from_iter(revisions.iter().map(|one| one.number));
+    numbers.sort_unstable();
+    numbers
+}
+
+#[tokio::test]
+async fn only_revisions_that_were_never_public_refuse_visitors() {
+    let versions = [("private", false), ("opened later", false), ("opened later", true), ("open", true)];
+    let platform = after(versions.map(|(version, is_routed)| app(version, is_routed))).await;
+    assert_eq!(refusing(&platform), [1]);
+    let answer = accept(&platform, app("next", true)).await;
+    assert_eq!(refusing(&platform), [1]);
+    end(&platform, &answer, false).await;
+    end(&platform, &accept(&platform, app("private", true)).await, true).await;
+    assert_eq!(refusing(&platform), [0; 0], "its code is public now");
+}
+
+#[tokio::test]
+async fn a_route_that_selects_a_revision_opens_no_other() {
+    let labelled = |version: &str, routes: Value| {
+        let mut app = app(version, false);
+        app["services"]["api"]["labels"] = json!({ "v": version });
+        app["hosts"] = json!([{ "routes": routes }]);
+        app
+    };
+    let first = || json!([{ "to": "api", "select": "v = 1" }]);
+    let platform = after([labelled("1", first()), labelled("2", first())]).await;
+    assert_eq!(refusing(&platform), [2]);
 }

@@ -113,6 +113,7 @@ pub(super) fn region_cluster(
         shares: crate::apps::revision_shares::shares(change, service),
         port: revision.spec.fixed_port().map_or(0, u32::from),
         ports: atoll_wire::named_ports(&revision.spec),
+        private_ports: super::private_ports::of_service(change, service, &revision.spec),
         sleep_after_ms: 0,
         balance: balance_of(revision),
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),

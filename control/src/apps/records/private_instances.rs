@@ -127,10 +127,10 @@ pub(in crate::apps) fn warning(change: &Change<'_>, latest: &Deploy, service: &S
 /// Whether a deploy that has served has waited for a service's instances. The start of a release leaves the present ones.
 fn has_replaced(change: &Change<'_>, deploy: &Deploy, name: &ServiceName) -> bool {
     let Some(revisions) = deploy.services.get(name) else { return false };
-    let spec = revisions.to.as_ref().and_then(|id| spec_of(change, deploy, name, id));
+    let revision = revisions.to.as_ref().and_then(|id| revision_of(change, deploy, name, id));
     let may_release = deploy.rollback.is_none() && deploy.promotes.is_none() && revisions.from.is_some();
     (revisions.from != revisions.to || deploy.repairs.contains(name))
-        && !(may_release && spec.is_some_and(|spec| spec.release.is_side_by_side()))
+        && !(may_release && revision.is_some_and(|it| it.spec.release.is_side_by_side()))
 }
 
 /// What a deploy has started for a service, if that still runs although it is no longer wanted.
@@ -143,17 +143,24 @@ fn left_behind(
     outgoing: &[Placement],
 ) -> Option<Leftover> {
     let revisions = deploy.services.get(name).filter(|one| one.from != one.to)?;
-    let [from, to] = [&revisions.from, &revisions.to].map(|id| spec_of(change, deploy, name, id.as_ref()?));
-    let started = to.filter(|to| to.network_identity && from.is_some_and(|from| !from.runs_like(to)))?;
+    let [from, to] =
+        [&revisions.from, &revisions.to].map(|id| revision_of(change, deploy, name, id.as_ref()?));
+    let started =
+        to.filter(|to| to.spec.network_identity && from.is_some_and(|from| !from.spec.runs_like(&to.spec)))?;
     let serves = |one: &Placement| one.cluster.service == *name && runs_any(change, one, &revisions.to);
-    let public_ports = deploy.public_ports.get(name).cloned().unwrap_or_default();
-    let leftover = Leftover { service: name.clone(), spec: started, public_ports };
+    let public_ports = started.public_ports.unwrap_or_default();
+    let leftover = Leftover { service: name.clone(), spec: started.spec, public_ports };
     outgoing.iter().any(serves).then_some(leftover)
 }
 
-fn spec_of(change: &Change<'_>, deploy: &Deploy, name: &ServiceName, id: &RevisionId) -> Option<ServiceSpec> {
+fn revision_of(
+    change: &Change<'_>,
+    deploy: &Deploy,
+    name: &ServiceName,
+    id: &RevisionId,
+) -> Option<Revision> {
     let cluster = ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: name.clone() };
-    Some(change.get::<Revision>(RevisionKey(&cluster, id))?.spec)
+    change.get(RevisionKey(&cluster, id))
 }
 
 /// A route that holds the place of another, whose requests would otherwise go to a service that they are not meant for.

@@ -137,6 +137,7 @@ async fn what_no_revision_uses_goes_after_a_while() {
         created_ms: 1,
         failed: false,
         reverted: false,
+        public_ports: None,
         by: String::new(),
     };
     store.change(move |change| change.put(&revision)).await.unwrap();

@@ -67,6 +67,7 @@ async fn another_control_node_copies_what_there_is_and_what_comes() {
         created_ms: 0,
         failed: false,
         reverted: false,
+        public_ports: None,
         by: String::new(),
     };
     plane.store.change(move |change| change.put(&revision)).await.unwrap();

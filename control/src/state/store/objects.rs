@@ -61,11 +61,11 @@ pub(crate) use volume_move::{MovePhase, MovedInstance, StaleCopy, VolumeLocation
 use super::StoredObject;
 use super::keys::{AppKey, DeployKey, RevisionKey};
 use atoll_model::{
-    AppName, ClusterName, HostSpec, InstanceId, NodeName, ObjectId, OrgName, RegionName, RevisionId, Roles,
-    Scale, ServiceSpec, SiteName,
+    AppName, ClusterName, HostSpec, InstanceId, NodeName, ObjectId, OrgName, PortName, RegionName,
+    RevisionId, Roles, Scale, ServiceSpec, SiteName,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,6 +199,10 @@ pub(crate) struct Revision {
     /// The name of the token that deployed it.
     #[serde(default)]
     pub by: String,
+    /// The ports at which a manifest has led visitors to it; `None` in the set is the main port. Unknown for a revision
+    /// that an earlier version has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_ports: Option<BTreeSet<Option<PortName>>>,
 }
 
 /// The desired state of an instance.

@@ -227,7 +227,6 @@ impl Simulation {
                 .into_iter()
                 .collect(),
             hosts_before: None,
-            public_ports: BTreeMap::new(),
             restart_before: BTreeMap::new(),
             waits_for: BTreeMap::new(),
             seeding: None,

@@ -44,6 +44,7 @@ pub fn internal(hop: Hop, reason: Reason, sent: bool) -> Response<Body> {
     let known = match reason {
         Reason::EndpointTls => Reason::InstanceUnreachable,
         Reason::PortClosed => Reason::NotAuthorized,
+        Reason::PortPrivate => Reason::Draining,
         _ => reason,
     };
     if known != reason {

@@ -1051,6 +1051,18 @@ pub struct RegionCluster {
     pub port: u32,
     #[prost(message, repeated, tag = "12")]
     pub ports: ::prost::alloc::vec::Vec<NamedPort>,
+    /// The ports that edges lead to, although some revision keeps them private.
+    #[prost(message, repeated, tag = "13")]
+    pub private_ports: ::prost::alloc::vec::Vec<PrivatePort>,
+}
+/// A port at which the instances of a revision refuse the edges' clients.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrivatePort {
+    #[prost(string, tag = "1")]
+    pub revision: ::prost::alloc::string::String,
+    /// Empty: the main port.
+    #[prost(string, tag = "2")]
+    pub port: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowRule {

@@ -124,9 +124,6 @@ pub(crate) struct Deploy {
     /// The previous [`super::App::hosts`], if the deploy changes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts_before: Option<Vec<HostSpec>>,
-    /// The ports to which it leads visitors, for each service that gets another revision. `None` is the main port.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub public_ports: BTreeMap<ServiceName, BTreeSet<Option<PortName>>>,
     /// The previous [`super::Service::restart`] of services that are restarted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restart_before: BTreeMap<ServiceName, Option<ObjectId>>,

@@ -99,6 +99,7 @@ fn stored_revision(service: u64, number: u64, min: u32, failed: bool) -> Revisio
         created_ms: 0,
         failed,
         reverted: false,
+        public_ports: None,
         by: String::new(),
     }
 }

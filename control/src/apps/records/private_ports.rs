@@ -1,0 +1,88 @@
+//! Lets each sidecar refuse visitors at the ports that its revision keeps private. Edges lead to a service's port, and
+//! gateways fall back to any of its instances: one that a route keeps, or one on a host that has missed a deploy.
+
+use crate::apps::public_ports::{Ports, Side};
+use crate::apps::revision_shares::alike;
+use crate::apps::routes::{Hosts, hosts_of, selected_by};
+use crate::state::store::keys::RevisionKey;
+use crate::state::store::objects::{Revision, Service};
+use crate::state::store::{Change, StoreError};
+use atoll_model::{ClusterName, PortName, ServiceSpec};
+use atoll_wire::record::PrivatePort;
+use std::collections::BTreeSet;
+
+/// Notes in a service's revisions the ports at which the app's manifest leads visitors to each.
+pub(super) fn note_public_ports(
+    change: &mut Change<'_>,
+    hosts: &Hosts,
+    service: &Service,
+) -> Result<(), StoreError> {
+    let (cluster, name) = (&service.cluster, &service.cluster.service);
+    let mut auth_rules = hosts.now.iter().flat_map(|host| &host.protection.auth);
+    let is_asked = auth_rules.any(|rule| rule.forward.as_ref().is_some_and(|forward| forward.to == *name));
+    let mut routed = Ports::from_iter(is_asked.then_some(None));
+    let mut selections = BTreeSet::new();
+    for route in hosts.now.iter().flat_map(|host| &host.routes) {
+        for (_, select) in route.targets().filter(|(target, _)| *target == name) {
+            match select {
+                Some(select) => selections.insert((select.as_str(), &route.port)),
+                None => routed.insert(route.port.clone()),
+            };
+        }
+    }
+    for id in service.target.iter().chain(service.release.as_ref().map(|release| &release.revision)) {
+        let Some(revision) = change.get::<Revision>(RevisionKey(cluster, id)) else { continue };
+        let own = Side { spec: &revision.spec, hosts: &[] }.public_ports(name);
+        extend(change, revision, &own | &routed)?;
+    }
+    for (select, port) in selections {
+        let selected = select.parse().map(|select| selected_by(change, cluster, &select)).unwrap_or_default();
+        // A revision whose ports are unknown may have had any.
+        for revision in selected.into_iter().filter(|revision| revision.public_ports.is_some()) {
+            extend(change, revision, [port.clone()].into())?;
+        }
+    }
+    Ok(())
+}
+
+fn extend(change: &mut Change<'_>, mut revision: Revision, ports: Ports) -> Result<(), StoreError> {
+    if revision.public_ports.as_ref().is_some_and(|known| known.is_superset(&ports)) {
+        return Ok(());
+    }
+    revision.public_ports.get_or_insert_default().extend(ports);
+    change.put(&revision)
+}
+
+/// The ports that edges lead to now, for each revision that was never public there. `published` is
+/// the service's specification as edges get it.
+pub(super) fn of_service(
+    change: &Change<'_>,
+    service: &Service,
+    published: &ServiceSpec,
+) -> Vec<PrivatePort> {
+    // COMPAT(3a0bc0ae): before `manifest = 2`, every instance serves at each public port of its service.
+    if !published.network_identity {
+        return Vec::new();
+    }
+    let ClusterName { org, app, service: name } = &service.cluster;
+    let open = Side { spec: published, hosts: &hosts_of(change, org, app).routing }.public_ports(name);
+    // Every revision counts: a host that returns may still run an instance that is no longer placed.
+    let all = change.list::<Revision>(&format!("{}/", service.cluster));
+    let mut found = Vec::new();
+    for revision in &all {
+        let Some(own) = &revision.public_ports else { continue };
+        // Instances keep their revision when a deploy need not replace them.
+        let is_private = |port: &&Option<PortName>| {
+            let has_led_to =
+                |one: &&Revision| one.public_ports.as_ref().is_some_and(|ports| ports.contains(*port));
+            let public = BTreeSet::from_iter(all.iter().filter(has_led_to).map(|one| &one.id));
+            Side { spec: &revision.spec, hosts: &[] }.has(port.as_ref())
+                && !alike(&all, revision).any(|id| public.contains(id))
+        };
+        found.extend(open.difference(own).filter(is_private).map(|port| PrivatePort {
+            revision: revision.id.to_string(),
+            port: port.as_ref().map(ToString::to_string).unwrap_or_default(),
+        }));
+    }
+    found
+}
