@@ -47,7 +47,7 @@ pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -
             format!("app aliases {}", entries(&texts(old), &texts(new)))
         }
         "labels" => format!("labels {}", entries(&old.labels, &new.labels)),
-        "image" => format!("image {} -> {}", image(old), image(new)),
+        "image" => image_change(old, new),
         "run" => format!("run {} -> {}", command(&old.run), command(&new.run)),
         "read_only" => {
             format!("read_only {} -> {}", !old.container.is_writable(), !new.container.is_writable())
@@ -58,6 +58,17 @@ pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -
         other => other.to_owned(),
     };
     fields.iter().map(described).collect::<Vec<_>>().join(", ")
+}
+
+/// The field `image` also holds a container's port, and the credentials for its registry.
+fn image_change(old: &ServiceSpec, new: &ServiceSpec) -> String {
+    let [before, after] = [old, new]
+        .map(|spec| spec.fixed_port().map_or_else(|| "default".to_owned(), |port| port.to_string()));
+    let reference = (image(old) != image(new)).then(|| format!("image {} -> {}", image(old), image(new)));
+    let port = (before != after && old.image.is_some() && new.image.is_some())
+        .then(|| format!("port {before} -> {after}"));
+    let changes = Vec::from_iter(reference.into_iter().chain(port));
+    if changes.is_empty() { "registry credentials".to_owned() } else { changes.join(", ") }
 }
 
 fn image(spec: &ServiceSpec) -> &str {
@@ -156,6 +167,7 @@ fn is_secret(name: &str, value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use atoll_model::Image;
 
     fn spec(env: &[(&str, &str)], run: &[&str]) -> ServiceSpec {
         ServiceSpec {
@@ -175,6 +187,24 @@ mod tests {
         assert_eq!(
             described(&old, &new, &["run", "env", "drain", "check"]),
             "run \"./web\" -> \"./web -v\", env GONE removed, NEW = \"2\", TITLE \"a\" -> \"b\\u{1b}\", drain 0s -> 1500ms, check"
+        );
+    }
+
+    #[test]
+    fn a_container_s_port_is_not_shown_as_its_image() {
+        let spec = |reference: &str, port, user: &str| {
+            let image =
+                Image { reference: reference.to_owned(), port, user: user.to_owned(), password: None };
+            ServiceSpec { image: Some(image), ..ServiceSpec::default() }
+        };
+        let old = spec("a", None, "");
+        assert_eq!(
+            [spec("a", Some(80), ""), spec("b", Some(80), ""), spec("a", None, "ci")].map(|new| described(
+                &old,
+                &new,
+                &["image"]
+            )),
+            ["port default -> 80", "image a -> b, port default -> 80", "registry credentials"]
         );
     }
 
