@@ -261,14 +261,16 @@ async fn only_revisions_that_were_never_public_refuse_visitors() {
 }
 
 #[tokio::test]
-async fn a_route_that_selects_a_revision_opens_no_other() {
-    let labelled = |version: &str, routes: Value| {
+async fn a_route_opens_only_the_revision_that_it_selects() {
+    let labelled = |version: &str, select: Option<&str>| {
         let mut app = app(version, false);
         app["services"]["api"]["labels"] = json!({ "v": version });
-        app["hosts"] = json!([{ "routes": routes }]);
+        app["hosts"] =
+            select.iter().map(|select| json!({ "routes": [{ "to": "api", "select": select }] })).collect();
         app
     };
-    let first = || json!([{ "to": "api", "select": "v = 1" }]);
-    let platform = after([labelled("1", first()), labelled("2", first())]).await;
+    let platform = after([labelled("1", None), labelled("2", Some("v != 3"))]).await;
+    assert_eq!(refusing(&platform), [1]);
+    let platform = after([labelled("1", Some("v = 1")), labelled("2", Some("v = 1"))]).await;
     assert_eq!(refusing(&platform), [2]);
 }

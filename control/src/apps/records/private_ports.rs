@@ -7,7 +7,7 @@ use crate::apps::routes::{Hosts, hosts_of, selected_by};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Revision, Service};
 use crate::state::store::{Change, StoreError};
-use atoll_model::{ClusterName, PortName, ServiceSpec};
+use atoll_model::{ClusterName, PortName, Selector, ServiceSpec};
 use atoll_wire::record::PrivatePort;
 use std::collections::BTreeSet;
 
@@ -30,15 +30,24 @@ pub(super) fn note_public_ports(
             };
         }
     }
-    for id in service.target.iter().chain(service.release.as_ref().map(|release| &release.revision)) {
+    let parse = |(select, port): (&str, _)| Some((select.parse::<Selector>().ok()?, Option::clone(port)));
+    let mut selections = Vec::from_iter(selections.into_iter().filter_map(parse));
+    for id in service.release.iter().map(|release| &release.revision).chain(&service.target) {
         let Some(revision) = change.get::<Revision>(RevisionKey(cluster, id)) else { continue };
-        let own = Side { spec: &revision.spec, hosts: &[] }.public_ports(name);
-        extend(change, revision, &own | &routed)?;
+        let matches = |select: &Selector| select.selects(&revision.spec.labels);
+        let mut ports = &Side { spec: &revision.spec, hosts: &[] }.public_ports(name) | &routed;
+        ports.extend(selections.iter().filter(|(select, _)| matches(select)).map(|(_, port)| port.clone()));
+        // A selector that matches the target does not mean the revision that it replaces, whatever that one's labels.
+        if service.target.as_ref() == Some(id) {
+            selections.retain(|(select, _)| !matches(select));
+        }
+        extend(change, revision, ports)?;
     }
     for (select, port) in selections {
-        let selected = select.parse().map(|select| selected_by(change, cluster, &select)).unwrap_or_default();
         // A revision whose ports are unknown may have had any.
-        for revision in selected.into_iter().filter(|revision| revision.public_ports.is_some()) {
+        for revision in
+            selected_by(change, cluster, &select).into_iter().filter(|it| it.public_ports.is_some())
+        {
             extend(change, revision, [port.clone()].into())?;
         }
     }
