@@ -16,12 +16,14 @@ pub(super) fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
     if !spec.checks.is_empty() {
         return spec.checks.clone();
     }
-    // COMPAT(3a0bc0ae): without a network identity, a UDP service is healthy while it runs.
+    // COMPAT(3a0bc0ae): without a network identity, UDP ports are not checked.
     let sees_udp = spec.network_identity && driver::of(saved.runtime_class()).sees_sockets(saved.is_isolated);
-    let has_main = spec.protocol.accepts_connections() || (spec.protocol == Protocol::Udp && sees_udp);
-    let named = spec.ports.iter().filter(|(_, named)| named.protocol.accepts_connections());
-    let ports = has_main.then_some(None).into_iter().chain(named.map(|(name, _)| Some(name.clone())));
-    let check = |port| Check {
+    let named = spec.ports.iter().map(|(name, named)| (Some(name.clone()), named.protocol));
+    let ports = [(None, spec.protocol)]
+        .into_iter()
+        .chain(named)
+        .filter(|(_, protocol)| protocol.accepts_connections() || (*protocol == Protocol::Udp && sees_udp));
+    let check = |(port, _)| Check {
         kind: CheckKind::Tcp,
         port,
         every_ms: 1_000,
@@ -73,13 +75,13 @@ impl Instance {
         let target = match named {
             Some(named) => target.at_named_port(named.port),
             None if spec.checks.is_empty() && spec.protocol.is_http() => target.awaiting_accept(),
-            None if spec.checks.is_empty() && spec.protocol == Protocol::Udp => {
-                self.tasks.spawn_blocking(move || answer(target.check_udp_binding()));
-                return;
-            }
             None => target,
         };
-        self.tasks.spawn(async move { answer(target.check(check.kind, check.timeout_ms).await) });
+        if spec.checks.is_empty() && named.map_or(spec.protocol, |named| named.protocol) == Protocol::Udp {
+            self.tasks.spawn_blocking(move || answer(target.check_udp_binding()));
+        } else {
+            self.tasks.spawn(async move { answer(target.check(check.kind, check.timeout_ms).await) });
+        }
     }
 }
 

@@ -252,7 +252,8 @@ pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
     service.public = is_http && main.reach == Reach::Everybody;
     let further_port =
         |port: &Port| FurtherPort { line: port.line, number: port.number, protocol: protocol(port) };
-    service.further_ports = further.iter().map(further_port).collect();
+    // A UDP service would be healthy only once it binds all of its named ports, also a range that it uses on demand.
+    service.further_ports = further.iter().filter(|_| !main.is_udp).map(further_port).collect();
     let is_served = |port: &Port| service.public && port.number == main.number && !port.is_udp;
     for port in ports.iter().filter(|port| port.reach != Reach::Services && !is_served(port)) {
         let fix = match (port.is_udp, is_http && port.number == main.number) {

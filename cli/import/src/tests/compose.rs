@@ -455,6 +455,13 @@ fn a_public_service_speaks_http_until_its_successor_serves() {
 }
 
 #[test]
+fn a_udp_service_need_not_bind_all_of_its_ports() {
+    let (manifest, _) = deployed("services: { sip: { image: a, expose: [5060/udp, 10000/udp] } }", &[]);
+    assert_eq!(port(&manifest, "sip"), (Some(5060), Protocol::Udp));
+    assert!(service(&manifest, "sip").ports.is_empty());
+}
+
+#[test]
 fn edges_cache_nothing() {
     let (manifest, _) = deployed("services: { a: { image: a, ports: [80] } }", &[]);
     assert!(manifest.hosts[0].cache[0].off);

@@ -17,7 +17,7 @@ pub enum PortBinding {
 }
 
 impl NetworkNamespace {
-    /// The binding of a UDP port.
+    /// The binding of a UDP port. Sockets on `::1` don't count, because the mesh delivers no datagrams there.
     #[must_use]
     pub fn udp_binding(&self, port: u16) -> PortBinding {
         binding(&self.table("udp"), port, None)
@@ -37,14 +37,34 @@ impl NetworkNamespace {
 
 fn binding(table: &str, port: u16, state: Option<&str>) -> PortBinding {
     let (port, loopback) = (format!(":{port:04X}"), u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
+    let ipv6_loopback = format!("{:032X}", u32::from_ne_bytes([0, 0, 0, 1]));
     let addresses = Vec::from_iter(table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         let address = fields.nth(1)?.strip_suffix(&port)?;
-        (state.is_none() || fields.nth(1) == state).then_some(address)
+        let counts = match state {
+            Some(_) => fields.nth(1) == state,
+            None => address != ipv6_loopback,
+        };
+        counts.then_some(address)
     }));
     match addresses.iter().all(|address| address.ends_with(&format!("{loopback:08X}"))) {
         _ if addresses.is_empty() => PortBinding::Unbound,
         true => PortBinding::Loopback,
         false => PortBinding::Open,
+    }
+}
+
+#[cfg(all(test, target_endian = "little"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_udp_socket_on_the_ipv6_loopback_does_not_count() {
+        let line = |address: &str| format!("0: {address}:0035 00000000:0000 07\n");
+        let [ipv6, ipv4, all] = ["00000000000000000000000001000000", "0100007F", "00000000"].map(line);
+        assert_eq!(
+            ["", &ipv4, &all].map(|other| binding(&format!("{ipv6}{other}"), 53, None)),
+            [PortBinding::Unbound, PortBinding::Loopback, PortBinding::Open]
+        );
     }
 }
