@@ -273,4 +273,9 @@ async fn a_route_opens_only_the_revision_that_it_selects() {
     assert_eq!(refusing(&platform), [1]);
     let platform = after([labelled("1", Some("v = 1")), labelled("2", Some("v = 1"))]).await;
     assert_eq!(refusing(&platform), [2]);
+    for succeeds in [false, true] {
+        let platform = after([labelled("1", None), labelled("2", Some("v = 2"))]).await;
+        end(&platform, &accept(&platform, labelled("3", Some("v = 1"))).await, succeeds).await;
+        assert_eq!(refusing(&platform).contains(&1), !succeeds);
+    }
 }

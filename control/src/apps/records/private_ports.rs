@@ -1,13 +1,14 @@
 //! Lets each sidecar refuse visitors at the ports that its revision keeps private. Edges lead to a service's port, and
 //! gateways fall back to any of its instances: one that a route keeps, or one on a host that has missed a deploy.
 
+use super::target_of;
 use crate::apps::public_ports::{Ports, Side};
 use crate::apps::revision_shares::alike;
 use crate::apps::routes::{Hosts, hosts_of, selected_by};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Revision, Service};
 use crate::state::store::{Change, StoreError};
-use atoll_model::{ClusterName, PortName, Selector, ServiceSpec};
+use atoll_model::{ClusterName, HostSpec, PortName, Selector, ServiceName, ServiceSpec};
 use atoll_wire::record::PrivatePort;
 use std::collections::BTreeSet;
 
@@ -20,38 +21,46 @@ pub(super) fn note_public_ports(
     let (cluster, name) = (&service.cluster, &service.cluster.service);
     let mut auth_rules = hosts.now.iter().flat_map(|host| &host.protection.auth);
     let is_asked = auth_rules.any(|rule| rule.forward.as_ref().is_some_and(|forward| forward.to == *name));
-    let mut routed = Ports::from_iter(is_asked.then_some(None));
-    let mut selections = BTreeSet::new();
-    for route in hosts.now.iter().flat_map(|host| &host.routes) {
-        for (_, select) in route.targets().filter(|(target, _)| *target == name) {
-            match select {
-                Some(select) => selections.insert((select.as_str(), &route.port)),
-                None => routed.insert(route.port.clone()),
-            };
-        }
-    }
-    let parse = |(select, port): (&str, _)| Some((select.parse::<Selector>().ok()?, Option::clone(port)));
-    let mut selections = Vec::from_iter(selections.into_iter().filter_map(parse));
-    for id in service.release.iter().map(|release| &release.revision).chain(&service.target) {
+    let wanted = destinations(&hosts.now, name);
+    // A deploy's new routes count for earlier revisions only once they apply: until then, the deploy may be undone.
+    let applied = &wanted & &destinations(&hosts.routing, name);
+    let matches = |select: &str, revision: &Revision| {
+        select.parse().is_ok_and(|select: Selector| select.selects(&revision.spec.labels))
+    };
+    for id in service.target.iter().chain(service.release.as_ref().map(|release| &release.revision)) {
         let Some(revision) = change.get::<Revision>(RevisionKey(cluster, id)) else { continue };
-        let matches = |select: &Selector| select.selects(&revision.spec.labels);
-        let mut ports = &Side { spec: &revision.spec, hosts: &[] }.public_ports(name) | &routed;
-        ports.extend(selections.iter().filter(|(select, _)| matches(select)).map(|(_, port)| port.clone()));
-        // A selector that matches the target does not mean the revision that it replaces, whatever that one's labels.
-        if service.target.as_ref() == Some(id) {
-            selections.retain(|(select, _)| !matches(select));
-        }
+        let routes = if service.current.as_ref() == Some(id) { &applied } else { &wanted };
+        let routes =
+            routes.iter().filter(|(select, _)| select.is_none_or(|select| matches(select, &revision)));
+        let mut ports = Side { spec: &revision.spec, hosts: &[] }.public_ports(name);
+        ports.extend(routes.map(|(_, port)| port.clone()).chain(is_asked.then_some(None)));
         extend(change, revision, ports)?;
     }
-    for (select, port) in selections {
+    for (select, port) in applied.into_iter().filter_map(|(select, port)| Some((select?, port))) {
+        // A selector that matches the target does not mean the revision that it replaces, whatever that one's labels.
+        if target_of(change, service).is_some_and(|target| matches(select, &target)) {
+            continue;
+        }
+        let selected = select.parse().map(|select| selected_by(change, cluster, &select)).unwrap_or_default();
         // A revision whose ports are unknown may have had any.
-        for revision in
-            selected_by(change, cluster, &select).into_iter().filter(|it| it.public_ports.is_some())
-        {
+        for revision in selected.into_iter().filter(|revision| revision.public_ports.is_some()) {
             extend(change, revision, [port.clone()].into())?;
         }
     }
     Ok(())
+}
+
+/// The selectors and ports by which routes lead to a service.
+fn destinations<'h>(
+    hosts: &'h [HostSpec],
+    name: &ServiceName,
+) -> BTreeSet<(Option<&'h str>, Option<PortName>)> {
+    let mut found = BTreeSet::new();
+    for route in hosts.iter().flat_map(|host| &host.routes) {
+        let own = route.targets().filter(|(service, _)| *service == name);
+        found.extend(own.map(|(_, select)| (select.map(Selector::as_str), route.port.clone())));
+    }
+    found
 }
 
 fn extend(change: &mut Change<'_>, mut revision: Revision, ports: Ports) -> Result<(), StoreError> {
