@@ -213,7 +213,7 @@ pub(super) fn converts_to_manifest_2(change: &Change<'_>, deploy: &Deploy) -> bo
 }
 
 pub(crate) fn is_manifest_2(specs: &Specs) -> bool {
-    specs.values().any(|spec| spec.network_identity)
+    specs.values().any(ServiceSpec::is_manifest_2)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! How large the records of a service would be, since gossip has a limit.
 
+use super::REVISIONS_KEPT;
 use atoll_model::names::NAME_BYTES_MAX;
-use atoll_model::{AllowRule, CallTarget, Protocol, ServiceSpec};
+use atoll_model::{AllowRule, CallTarget, Protocol, RevisionId, ServiceSpec};
 use atoll_wire::Message;
 use atoll_wire::record;
 
@@ -29,5 +30,14 @@ pub(super) fn policy_bytes(spec: &ServiceSpec) -> usize {
         grpc: rule.grpc.iter().map(ToString::to_string).collect(),
     };
     let allow = spec.allow.iter().map(rule).collect();
-    record::RegionCluster { allow, ..record::RegionCluster::default() }.encoded_len()
+    let policy = record::RegionCluster { allow, ..record::RegionCluster::default() };
+    record::RegionCluster { private_ports: most_private_ports(spec), ..policy }.encoded_len()
+}
+
+/// Each port of the service, for each revision that control may keep: its history, and as many for routes and releases.
+fn most_private_ports(spec: &ServiceSpec) -> Vec<record::PrivatePort> {
+    let revisions = if spec.is_manifest_2() { 2 * REVISIONS_KEPT } else { 0 };
+    let names = spec.ports.keys().map(ToString::to_string).chain([String::new()]);
+    let port = |port| record::PrivatePort { revision: RevisionId::from_parts(0, 0).to_string(), port };
+    std::iter::repeat_n(names, revisions).flatten().map(port).collect()
 }

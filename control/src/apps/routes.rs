@@ -49,9 +49,7 @@ impl Hosts {
 
     /// Services that edges send requests to: by routes, or to ask who may come in.
     pub(crate) fn reached(&self) -> BTreeSet<ServiceName> {
-        let asked =
-            self.all().flat_map(|host| &host.protection.auth).filter_map(|rule| rule.forward.as_ref());
-        asked.map(|forward| forward.to.clone()).chain(self.published()).collect()
+        auth_services(self.all()).cloned().chain(self.published()).collect()
     }
 
     /// Services that routes lead to, now or once the deploy serves.
@@ -62,6 +60,14 @@ impl Hosts {
     fn targets(&self) -> impl Iterator<Item = (&ServiceName, Option<&Selector>)> {
         self.all().flat_map(|host| &host.routes).flat_map(|route| route.targets())
     }
+}
+
+/// The services that edges ask whether a visitor may come in.
+pub(super) fn auth_services<'h>(
+    hosts: impl IntoIterator<Item = &'h HostSpec>,
+) -> impl Iterator<Item = &'h ServiceName> {
+    let rules = hosts.into_iter().flat_map(|host| &host.protection.auth);
+    rules.filter_map(|rule| Some(&rule.forward.as_ref()?.to))
 }
 
 /// Reads an app's hosts.

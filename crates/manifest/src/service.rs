@@ -82,8 +82,9 @@ pub(super) fn read(
     problems: &mut Problems<'_>,
 ) -> Option<ServiceSpec> {
     table.check_keys(&KEYS, problems);
+    let manifest_version = (defaults.version > 1).then_some(defaults.version);
     if site::is_static(table) {
-        return Some(site::read(table, problems));
+        return Some(ServiceSpec { manifest_version, ..site::read(table, problems) });
     }
     site::refuse_keys(table, problems);
     let schedule = read_schedule(table, problems);
@@ -184,6 +185,7 @@ pub(super) fn read(
         host_selector: read_host_selector(table, problems),
         omits_port_variable,
         microvm: table.boolean("microvm", problems).unwrap_or_default(),
+        manifest_version,
         network_identity: table
             .boolean("network_identity", problems)
             .unwrap_or_else(|| defaults.version >= 2 && !external::is_external(table)),

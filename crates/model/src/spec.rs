@@ -129,6 +129,9 @@ pub struct ServiceSpec {
     /// Whether the platform leaves `PORT` as the image or `env` has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_port_variable: bool,
+    /// The version of the manifest that defines it, if that is not 1. `network_identity` implies version 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_version: Option<u8>,
     /// Whether each instance has a hostname and an address of its own, and only its own processes come from 127.0.0.1.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub network_identity: bool,
@@ -306,6 +309,12 @@ impl ServiceSpec {
     /// Whether it has one instance at most, in all regions together.
     fn is_single(&self) -> bool {
         self.regions.values().map(|scale| u64::from(scale.max)).sum::<u64>() == 1
+    }
+
+    /// Whether the defaults and safeguards of `manifest = 2` apply.
+    #[must_use]
+    pub fn is_manifest_2(&self) -> bool {
+        self.network_identity || self.manifest_version >= Some(2)
     }
 
     /// Whether a deploy starts an instance's program only when that of its predecessor has ended.

@@ -30,7 +30,8 @@ use atoll_model::external::EgressRule;
 use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, ServiceSpec};
 
 /// The fields of a service that no host reads.
-const CONTROL_FIELDS: &[&str] = &["compose_inputs", "release_after", "depends_on", "app_variables"];
+const CONTROL_FIELDS: &[&str] =
+    &["compose_inputs", "release_after", "depends_on", "app_variables", "manifest_version"];
 
 /// A specification from the wire that this version does not understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

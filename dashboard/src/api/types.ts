@@ -3004,6 +3004,8 @@ export type ServiceSpec = {
   limits?: RequestLimits;
   /** Ports of the edges that lead to it without HTTP. A change replaces no instance. */
   listeners?: Listener[];
+  /** The version of the manifest that defines it, if that is not 1. `network_identity` implies version 2. */
+  manifest_version?: number | null;
   /** Whether each of its instances and jobs has a kernel of its own. */
   microvm?: boolean;
   /** How long the first new instance must have been healthy before old ones drain or the deploy ends, ms. Default: the platform's default. */

@@ -261,6 +261,20 @@ async fn only_revisions_that_were_never_public_refuse_visitors() {
 }
 
 #[tokio::test]
+async fn the_manifest_s_version_decides_for_services_without_a_network_identity() {
+    for (version, expected) in [(json!(2), vec![1]), (Value::Null, vec![])] {
+        let apps = [("private", false), ("open", true)].map(|(code, is_routed)| {
+            let mut app = app(code, is_routed);
+            for spec in app["services"].as_object_mut().unwrap().values_mut() {
+                (spec["network_identity"], spec["manifest_version"]) = (json!(false), version.clone());
+            }
+            app
+        });
+        assert_eq!(refusing(&after(apps).await), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_route_opens_only_the_revision_that_it_selects() {
     let labelled = |version: &str, select: Option<&str>| {
         let mut app = app(version, false);

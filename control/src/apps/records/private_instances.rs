@@ -22,7 +22,7 @@ struct Leftover {
 }
 
 impl PrivateInstances {
-    /// Those of all services. `latest` is the app's present deploy.
+    /// The private instances of all services. `latest` is the app's present deploy.
     pub(super) fn of(change: &Change<'_>, latest: &Deploy) -> Self {
         Self::among(change, latest, &outgoing(change, &format!("{}/{}/", latest.org, latest.app)))
     }
@@ -146,7 +146,7 @@ fn left_behind(
     let [from, to] =
         [&revisions.from, &revisions.to].map(|id| revision_of(change, deploy, name, id.as_ref()?));
     let started =
-        to.filter(|to| to.spec.network_identity && from.is_some_and(|from| !from.spec.runs_like(&to.spec)))?;
+        to.filter(|to| to.spec.is_manifest_2() && from.is_some_and(|from| !from.spec.runs_like(&to.spec)))?;
     let serves = |one: &Placement| one.cluster.service == *name && runs_any(change, one, &revisions.to);
     let public_ports = started.public_ports.unwrap_or_default();
     let leftover = Leftover { service: name.clone(), spec: started.spec, public_ports };

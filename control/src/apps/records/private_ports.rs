@@ -4,7 +4,7 @@
 use super::target_of;
 use crate::apps::public_ports::{Ports, Side};
 use crate::apps::revision_shares::alike;
-use crate::apps::routes::{Hosts, hosts_of, selected_by};
+use crate::apps::routes::{Hosts, auth_services, hosts_of, selected_by};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Revision, Service};
 use crate::state::store::{Change, StoreError};
@@ -19,8 +19,7 @@ pub(super) fn note_public_ports(
     service: &Service,
 ) -> Result<(), StoreError> {
     let (cluster, name) = (&service.cluster, &service.cluster.service);
-    let mut auth_rules = hosts.now.iter().flat_map(|host| &host.protection.auth);
-    let is_asked = auth_rules.any(|rule| rule.forward.as_ref().is_some_and(|forward| forward.to == *name));
+    let is_asked = auth_services(&hosts.now).any(|service| service == name);
     let wanted = destinations(&hosts.now, name);
     // A deploy's new routes count for earlier revisions only once they apply: until then, the deploy may be undone.
     let applied = &wanted & &destinations(&hosts.routing, name);
@@ -36,9 +35,10 @@ pub(super) fn note_public_ports(
         ports.extend(routes.map(|(_, port)| port.clone()).chain(is_asked.then_some(None)));
         extend(change, revision, ports)?;
     }
+    let target = target_of(change, service);
     for (select, port) in applied.into_iter().filter_map(|(select, port)| Some((select?, port))) {
         // A selector that matches the target does not mean the revision that it replaces, whatever that one's labels.
-        if target_of(change, service).is_some_and(|target| matches(select, &target)) {
+        if target.as_ref().is_some_and(|target| matches(select, target)) {
             continue;
         }
         let selected = select.parse().map(|select| selected_by(change, cluster, &select)).unwrap_or_default();
@@ -79,7 +79,7 @@ pub(super) fn of_service(
     published: &ServiceSpec,
 ) -> Vec<PrivatePort> {
     // COMPAT(3a0bc0ae): before `manifest = 2`, every instance serves at each public port of its service.
-    if !published.network_identity {
+    if !published.is_manifest_2() {
         return Vec::new();
     }
     let ClusterName { org, app, service: name } = &service.cluster;
@@ -87,17 +87,18 @@ pub(super) fn of_service(
     // Every revision counts: a host that returns may still run an instance that is no longer placed.
     let all = change.list::<Revision>(&format!("{}/", service.cluster));
     let mut found = Vec::new();
-    for revision in &all {
-        let Some(own) = &revision.public_ports else { continue };
+    for port in &open {
+        let has_led_to =
+            |one: &&Revision| one.public_ports.as_ref().is_some_and(|ports| ports.contains(port));
+        let public = BTreeSet::from_iter(all.iter().filter(has_led_to).map(|one| &one.id));
         // Instances keep their revision when a deploy need not replace them.
-        let is_private = |port: &&Option<PortName>| {
-            let has_led_to =
-                |one: &&Revision| one.public_ports.as_ref().is_some_and(|ports| ports.contains(*port));
-            let public = BTreeSet::from_iter(all.iter().filter(has_led_to).map(|one| &one.id));
-            Side { spec: &revision.spec, hosts: &[] }.has(port.as_ref())
+        let is_private = |revision: &&Revision| {
+            revision.public_ports.is_some()
+                && !public.contains(&revision.id)
+                && Side { spec: &revision.spec, hosts: &[] }.has(port.as_ref())
                 && !alike(&all, revision).any(|id| public.contains(id))
         };
-        found.extend(open.difference(own).filter(is_private).map(|port| PrivatePort {
+        found.extend(all.iter().filter(is_private).map(|revision| PrivatePort {
             revision: revision.id.to_string(),
             port: port.as_ref().map(ToString::to_string).unwrap_or_default(),
         }));

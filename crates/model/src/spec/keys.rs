@@ -586,6 +586,7 @@ pub static INHERITED: &[ServiceKey] = service_keys! {
     "app variables" { restarts: fields!(app_variables), }
     "app aliases" { restarts: fields!(app_aliases), }
     "cluster peers" { adjusts: fields!(cluster_peers), }
+    "manifest" { adjusts: fields!(manifest_version), }
     "compose inputs" { adjusts: fields!(compose_inputs), }
     "allow" { adjusts: fields!(allow), }
     "tcp" { adjusts: fields!(listeners => |spec| spec.listeners.iter().filter(|one| !one.udp).collect::<Vec<_>>()), }
