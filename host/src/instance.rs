@@ -234,6 +234,9 @@ impl Instance {
                 None => self.next_event().await,
             };
             self.count(&event);
+            if matches!(event, Event::Checked { outcome: Ok(()), .. }) && self.review_udp_ports() {
+                self.report().await;
+            }
             let actions = self.supervisor.handle(self.now(), event);
             self.end_volume_trial().await;
             for action in actions {

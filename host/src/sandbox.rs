@@ -116,6 +116,7 @@ pub(crate) struct SandboxSpec {
     pub port: u16,
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
+    pub named_ports: Vec<u16>,
     pub is_udp: bool,
     /// Its address, if it has a network identity.
     pub address: Option<Ipv4Addr>,
@@ -495,6 +496,7 @@ fn machine(vm: &VmConfig, occupant: &SandboxSpec, agent_program: PathBuf) -> Mac
         processes: resources.processes,
         port: occupant.port,
         calls: occupant.calls.clone(),
+        named_ports: occupant.named_ports.clone(),
         is_udp: occupant.is_udp,
         address: occupant.address,
         stop_signal: occupant.stop_signal,
@@ -603,6 +605,7 @@ mod tests {
                 resources: Resources::default(),
                 port: 0,
                 calls: Vec::new(),
+                named_ports: Vec::new(),
                 is_udp: false,
                 address: None,
                 stop_signal: 15,

@@ -9,6 +9,7 @@ pub mod inbound;
 pub mod launcher;
 mod netlink;
 mod routes;
+mod socket_diag;
 mod socket_table;
 
 pub use socket_table::PortBinding;
@@ -155,6 +156,7 @@ enum SocketKind {
     Raw4,
     Route,
     Netfilter,
+    Diag,
 }
 
 impl SocketKind {
@@ -166,6 +168,7 @@ impl SocketKind {
             Self::Raw4 => (AddressFamily::INET, SocketType::RAW, Some(ipproto::RAW)),
             Self::Route => (AddressFamily::NETLINK, SocketType::RAW, None),
             Self::Netfilter => (AddressFamily::NETLINK, SocketType::RAW, Some(families::NETFILTER)),
+            Self::Diag => (AddressFamily::NETLINK, SocketType::RAW, Some(families::SOCK_DIAG)),
         };
         Ok(socket_with(family, kind, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, protocol)?)
     }

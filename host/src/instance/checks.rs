@@ -6,7 +6,7 @@ use crate::check::{CheckError, exec};
 use crate::container;
 use crate::state::InstanceRecord;
 use crate::supervisor::{CheckFailure, Event, Timing};
-use atoll_model::{Check, CheckKind, Protocol};
+use atoll_model::{Check, CheckKind, PortName, Protocol};
 use std::time::Instant;
 
 /// The checks of an instance. By default its ports must be open, and its image's check must pass. Without either, the
@@ -17,7 +17,7 @@ pub(super) fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
         return spec.checks.clone();
     }
     // COMPAT(3a0bc0ae): without a network identity, UDP ports are not checked.
-    let sees_udp = spec.network_identity && driver::of(saved.runtime_class()).sees_sockets(saved.is_isolated);
+    let sees_udp = spec.network_identity && sees_udp_sockets(saved);
     let named = spec.ports.iter().map(|(name, named)| (Some(name.clone()), named.protocol));
     let ports = [(None, spec.protocol)]
         .into_iter()
@@ -35,11 +35,35 @@ pub(super) fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
     ports.map(check).chain(saved.image_check.clone()).collect()
 }
 
+/// Whether the host can read the sockets of the instance's declared UDP ports, and no others.
+pub(super) fn sees_udp_sockets(saved: &InstanceRecord) -> bool {
+    driver::of(saved.runtime_class()).sees_udp_sockets(saved)
+}
+
 pub(super) const fn timing_of(check: &Check) -> Timing {
     Timing { every_ms: check.every_ms, grace_ms: check.grace_ms, up: check.up, down: check.down }
 }
 
 impl Instance {
+    /// Finds the ports that `[[udp]]` leads to, and that the program has not bound. Returns whether they have changed.
+    /// They are only warned of: such a port may serve TCP too, or have a check of its own.
+    pub(super) fn review_udp_ports(&mut self) -> bool {
+        let Some(target) = self.program.target.as_ref().filter(|_| sees_udp_sockets(&self.saved)) else {
+            return false;
+        };
+        let policy_ports = self.sidecar.state.borrow().policy.as_ref().map(|policy| policy.udp_ports.clone());
+        let number = |name: String| match name.is_empty() {
+            true => self.has_port().then_some(self.saved.port),
+            false => self.saved.spec.ports.get(&name.parse::<PortName>().ok()?).map(|named| named.port),
+        };
+        let ports = policy_ports.into_iter().flatten().filter_map(number);
+        let unbound =
+            Vec::from_iter(ports.filter(|port| target.at_named_port(*port).check_udp_binding().is_err()));
+        let has_changed = unbound != self.program.unbound_udp_ports;
+        self.program.unbound_udp_ports = unbound;
+        has_changed
+    }
+
     /// Chooses the checks again for a program that has been started: they depend on its image and its runtime.
     pub(super) fn choose_checks(&mut self) {
         self.checks = checks_of(&self.saved);

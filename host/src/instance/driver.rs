@@ -7,6 +7,7 @@ use crate::container::{self, Engine};
 use crate::process::first::FirstProcess;
 use crate::process::{ExitInfo, Process};
 use crate::runtime_class::RuntimeClass;
+use crate::state::InstanceRecord;
 use crate::streams::Isolation;
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
@@ -35,9 +36,9 @@ pub(super) trait RuntimeDriver: Sync {
         if is_isolated { target.in_network(first.clone()) } else { target }
     }
 
-    /// Whether the program's sockets, and no others, are in a network namespace that the host can read.
-    fn sees_sockets(&self, is_isolated: bool) -> bool {
-        is_isolated
+    /// Whether the program's UDP sockets, and no others, show in a network namespace that the host can read.
+    fn sees_udp_sockets(&self, saved: &InstanceRecord) -> bool {
+        saved.is_isolated
     }
 
     /// Where the commands of `atoll exec` and of backups run.
@@ -145,8 +146,8 @@ impl RuntimeDriver for MicroVmDriver {
         Box::pin(async move { Err(obstacle.to_owned()) })
     }
 
-    fn sees_sockets(&self, _is_isolated: bool) -> bool {
-        false
+    fn sees_udp_sockets(&self, saved: &InstanceRecord) -> bool {
+        saved.is_isolated && saved.spec.network_identity
     }
 
     fn stop_signal(&self, _instance: &Instance) -> Signal {
@@ -173,7 +174,7 @@ impl RuntimeDriver for ContainerDriver {
         target.in_container(first.clone())
     }
 
-    fn sees_sockets(&self, _is_isolated: bool) -> bool {
+    fn sees_udp_sockets(&self, _saved: &InstanceRecord) -> bool {
         true
     }
 

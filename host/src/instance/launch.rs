@@ -145,6 +145,7 @@ impl Instance {
             resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },
             calls: self.listener_ports().collect(),
+            named_ports: saved.spec.ports.values().map(|named| named.port).collect(),
             is_udp: saved.spec.protocol == Protocol::Udp,
             address: self.context.network_identity(saved).map(|identity| identity.address),
             stop_signal: self.program_stop_signal().as_raw(),

@@ -47,6 +47,8 @@ pub(super) struct ProgramState {
     pub(super) is_killed: bool,
     /// Whether it ended while the machine shut down. That exit was not its own, so it runs again after the boot.
     pub(super) ended_in_shutdown: bool,
+    /// The ports that `[[udp]]` leads to, and that it had not bound at its last successful check.
+    pub(super) unbound_udp_ports: Vec<u16>,
     pub(super) pause_end: PauseEnd,
     pub(super) size_watch: Option<SizeWatch>,
     pub(super) volume_watch: Option<tokio_util::sync::DropGuard>,
@@ -76,6 +78,7 @@ impl ProgramState {
             stop_until: None,
             is_killed: false,
             ended_in_shutdown: false,
+            unbound_udp_ports: Vec::new(),
             pause_end: PauseEnd::default(),
             size_watch: None,
             volume_watch: None,

@@ -10,6 +10,7 @@ mod initrd;
 pub(super) mod kernel;
 pub(super) mod tap;
 pub(crate) mod transport;
+mod udp_mirror;
 
 use crate::cgroups::Hierarchy;
 use crate::ports::AGENT_PORT;
@@ -21,7 +22,7 @@ use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -60,6 +61,8 @@ pub(crate) struct Machine {
     pub port: u16,
     /// The loopback ports of the services that it calls.
     pub calls: Vec<u16>,
+    #[serde(default)]
+    pub named_ports: Vec<u16>,
     pub is_udp: bool,
     /// The instance's address, if it has a network identity.
     pub address: Option<Ipv4Addr>,
@@ -81,6 +84,10 @@ impl Machine {
         // The guest has no more than its own memory without that limit, too.
         let memory_bytes = Hierarchy::find().limits_memory().then_some(self.memory_bytes + OVERHEAD_BYTES);
         Resources { memory_bytes, processes: None, ..*limits }
+    }
+
+    fn ports(&self) -> impl Iterator<Item = u16> {
+        self.named_ports.iter().copied().chain([self.port]).filter(|port| *port != 0)
     }
 }
 
@@ -157,8 +164,7 @@ fn prepare(
                 .map_or_else(|| "100%".to_owned(), |bytes| bytes.to_string()),
         ),
         // As `/proc/net/tcp` has it.
-        ("port", format!("{:04X}", machine.port)),
-        ("protocol", if machine.is_udp { "udp" } else { "tcp" }.to_owned()),
+        ("ports", Vec::from_iter(machine.ports().map(|port| format!("{port:04X}"))).join("|")),
         ("network", machine.address.map(|ip| tap::guest_commands(ip, &machine.calls)).unwrap_or_default()),
         ("hostname", fs::read_to_string("/proc/sys/kernel/hostname")?),
         ("volumes", volumes.map(|path| path + "\n").collect()),
@@ -182,7 +188,7 @@ async fn run_in(
     let mut qemu = qemu.spawn()?;
     let forwarded = forward(machine, here);
     tokio::pin!(forwarded);
-    let mut is_forwarded = machine.port == 0 || machine.is_udp != machine.address.is_some();
+    let mut is_forwarded = false;
     loop {
         tokio::select! {
             ended = qemu.wait() => return ended,
@@ -195,16 +201,20 @@ async fn run_in(
     }
 }
 
-/// Forwards the program's port once something listens on it. Earlier, connections would be accepted and then hang.
+/// Makes the program's ports show in the instance's namespace.
 async fn forward(machine: &Machine, here: &Path) -> io::Result<()> {
+    match machine.address {
+        _ if machine.ports().next().is_none() => Ok(()),
+        Some(address) => udp_mirror::run(address, &Vec::from_iter(machine.ports()), &here.join("udp")).await,
+        None if machine.is_udp => Ok(()),
+        None => forward_tcp(machine.port, here).await,
+    }
+}
+
+/// Forwards the program's port once something listens on it. Earlier, connections would be accepted and then hang.
+async fn forward_tcp(port: u16, here: &Path) -> io::Result<()> {
     while !here.join("listens").exists() {
         tokio::time::sleep(LOOK_EVERY).await;
-    }
-    let port = machine.port;
-    if machine.is_udp {
-        // The sidecar learns from the namespace's sockets that a program has bound only 127.0.0.1.
-        let _placeholder = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
-        return std::future::pending().await;
     }
     let rule = format!("hostfwd_add net tcp:{LOOPBACK}:{port}-{LOOPBACK}:{port}");
     let monitor = UnixStream::connect(here.join(MONITOR)).await?;
@@ -311,6 +321,7 @@ mod tests {
             processes: None,
             port: 80,
             calls: Vec::new(),
+            named_ports: Vec::new(),
             is_udp: false,
             address: None,
             stop_signal: 15,

@@ -13,7 +13,6 @@ use super::http::egress::HOST_NAME;
 use super::names::MeshName;
 use addresses::{AddressBook, Target};
 use atoll_process::NetworkNamespace;
-use atoll_process::network::PortBinding;
 use atoll_process::network::capture::{DOCKER_RESOLVER_ADDRESS, RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::listen::ConnectionCap;
@@ -174,9 +173,7 @@ impl CapturedNetwork {
     /// Passes a connection to 127.0.0.1 on to the program, if that listens there. Returns whether it has.
     fn bypass(&self, syn: &packet::Syn) -> bool {
         let (ip, port) = (*syn.destination.ip(), syn.destination.port());
-        let is_own = |_: &&UdpSocket| {
-            ip == Ipv4Addr::LOCALHOST && self.namespace.tcp_binding(port) != PortBinding::Unbound
-        };
+        let is_own = |_: &&UdpSocket| ip == Ipv4Addr::LOCALHOST && self.namespace.has_tcp_listener(port);
         // The client repeats a SYN that is lost.
         self.bypass_injector
             .as_ref()

@@ -27,7 +27,7 @@ pub(crate) mod releases;
 pub(crate) mod releasing;
 mod restart_policy;
 pub(crate) mod rollbacks;
-mod runtimes;
+pub(crate) mod runtimes;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
 pub(crate) mod sources;

@@ -114,6 +114,7 @@ pub(super) fn region_cluster(
         port: revision.spec.fixed_port().map_or(0, u32::from),
         ports: atoll_wire::named_ports(&revision.spec),
         private_ports: super::private_ports::of_service(change, service, &revision.spec),
+        udp_ports: udp_ports(change, service),
         sleep_after_ms: 0,
         balance: balance_of(revision),
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
@@ -126,6 +127,13 @@ pub(super) fn region_cluster(
         (region, version)
     };
     regions.into_iter().map(&mut desire).collect()
+}
+
+/// The ports to which `[[udp]]` leads. Those that are not open yet count, so that the deploy can warn of them.
+fn udp_ports(change: &Change<'_>, service: &Service) -> Vec<String> {
+    let listeners = target_of(change, service).into_iter().flat_map(|target| target.spec.listeners);
+    let ports = BTreeSet::from_iter(listeners.filter(|one| one.udp).map(|one| one.target_port));
+    ports.into_iter().map(|port| port.map(|name| name.to_string()).unwrap_or_default()).collect()
 }
 
 /// The files that edges serve. They change when a deploy is promoted, together with the app's other services.

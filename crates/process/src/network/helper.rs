@@ -24,13 +24,14 @@ use std::time::Duration;
 /// How long a socket may take. The first one waits for the helper's start.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// What the helper is asked for.
-const KINDS: [(u8, SocketKind); 6] = [
+const KINDS: [(u8, SocketKind); 7] = [
     (b'4', SocketKind::Tcp4),
     (b'6', SocketKind::Tcp6),
     (b'u', SocketKind::Udp4),
     (b'i', SocketKind::Raw4),
     (b'r', SocketKind::Route),
     (b'n', SocketKind::Netfilter),
+    (b'd', SocketKind::Diag),
 ];
 /// The first argument with which `atoll` and `atoll-sidecar` act as the helper.
 pub(super) const ARGUMENT: &str = "container-network";

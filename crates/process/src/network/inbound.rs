@@ -1,6 +1,6 @@
 //! Reaches a program that has a network identity as another machine would: at its own address, and from the caller's.
 
-use super::{NetworkNamespace, PortBinding, SocketKind};
+use super::{NetworkNamespace, SocketKind};
 use socket2::SockRef;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -49,8 +49,8 @@ impl InboundRoute {
         rustix::net::bind(&socket, &SocketAddr::from((self.source, 0)))?;
         let socket = UdpSocket::from_std(socket.into())?;
         let own = SocketAddr::from((self.destination, fallback.port()));
-        let is_loopback_only = fallback.ip() == Ipv4Addr::LOCALHOST
-            && network.udp_binding(fallback.port()) == PortBinding::Loopback;
+        let is_loopback_only =
+            fallback.ip() == Ipv4Addr::LOCALHOST && network.is_udp_loopback_only(fallback.port());
         socket.connect(if is_loopback_only { fallback } else { own }).await?;
         Ok(socket)
     }

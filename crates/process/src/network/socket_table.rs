@@ -1,32 +1,65 @@
 //! Reads a namespace's listening sockets from `/proc`, where no handshake can tell.
 
-use super::NetworkNamespace;
-use std::net::Ipv4Addr;
+use super::{NetworkNamespace, SocketKind, socket_diag};
+use std::net::{IpAddr, Ipv4Addr};
 
 const TCP_LISTEN: &str = "0A";
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// The addresses at which a port receives.
+/// The addresses at which a UDP port receives the mesh's datagrams. Those use IPv4, and go to the instance's address or
+/// to 127.0.0.1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortBinding {
-    /// No socket has the port.
+    /// No socket would receive them.
     Unbound,
-    /// Its sockets are bound only to 127.0.0.1.
+    /// A socket receives them only at 127.0.0.1.
     Loopback,
-    /// A socket is bound to another address, or to all.
+    /// A socket is bound to an address outside loopback, or to all.
     Open,
 }
 
-impl NetworkNamespace {
-    /// The binding of a UDP port. Sockets on `::1` don't count, because the mesh delivers no datagrams there.
+impl PortBinding {
+    /// The binding of a port in the text of `/proc/net/udp` and `udp6`. A socket on `[::]` counts as dual-stack.
     #[must_use]
-    pub fn udp_binding(&self, port: u16) -> PortBinding {
-        binding(&self.table("udp"), port, None)
+    pub fn in_table(table: &str, port: u16) -> Self {
+        Self::of(&local_addresses(table, port, None), || true)
     }
 
-    /// The binding of a TCP port's listeners.
+    fn of(addresses: &[IpAddr], is_dual_stack: impl FnOnce() -> bool) -> Self {
+        let is_open = addresses.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback())
+            || (addresses.iter().any(IpAddr::is_unspecified) && is_dual_stack());
+        match is_open {
+            true => Self::Open,
+            false if addresses.contains(&LOOPBACK) => Self::Loopback,
+            false => Self::Unbound,
+        }
+    }
+}
+
+impl NetworkNamespace {
+    /// The binding of a UDP port.
     #[must_use]
-    pub fn tcp_binding(&self, port: u16) -> PortBinding {
-        binding(&self.table("tcp"), port, Some(TCP_LISTEN))
+    pub fn udp_binding(&self, port: u16) -> PortBinding {
+        PortBinding::of(&local_addresses(&self.table("udp"), port, None), || self.is_dual_stack(port))
+    }
+
+    /// Whether the binding is [`PortBinding::Loopback`]. Each new flow asks, so this avoids `sock_diag` where it can.
+    pub(super) fn is_udp_loopback_only(&self, port: u16) -> bool {
+        let addresses = local_addresses(&self.table("udp"), port, None);
+        addresses.contains(&LOOPBACK)
+            && PortBinding::of(&addresses, || self.is_dual_stack(port)) == PortBinding::Loopback
+    }
+
+    /// Whether a socket listens at a TCP port, on any address.
+    #[must_use]
+    pub fn has_tcp_listener(&self, port: u16) -> bool {
+        !local_addresses(&self.table("tcp"), port, Some(TCP_LISTEN)).is_empty()
+    }
+
+    /// Whether a UDP socket on `[::]` receives IPv4 too. That is the kernel's default, so it holds in doubt.
+    fn is_dual_stack(&self, port: u16) -> bool {
+        let socket = self.socket_of(SocketKind::Diag).ok();
+        socket.and_then(|socket| socket_diag::is_udp_ipv6_only(&socket, port)) != Some(true)
     }
 
     fn table(&self, protocol: &str) -> String {
@@ -35,23 +68,25 @@ impl NetworkNamespace {
     }
 }
 
-fn binding(table: &str, port: u16, state: Option<&str>) -> PortBinding {
-    let (port, loopback) = (format!(":{port:04X}"), u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
-    let ipv6_loopback = format!("{:032X}", u32::from_ne_bytes([0, 0, 0, 1]));
-    let addresses = Vec::from_iter(table.lines().filter_map(|line| {
+fn local_addresses(table: &str, port: u16, state: Option<&str>) -> Vec<IpAddr> {
+    let port = format!(":{port:04X}");
+    let address_of = |line: &str| {
         let mut fields = line.split_whitespace();
-        let address = fields.nth(1)?.strip_suffix(&port)?;
-        let counts = match state {
-            Some(_) => fields.nth(1) == state,
-            None => address != ipv6_loopback,
-        };
-        counts.then_some(address)
-    }));
-    match addresses.iter().all(|address| address.ends_with(&format!("{loopback:08X}"))) {
-        _ if addresses.is_empty() => PortBinding::Unbound,
-        true => PortBinding::Loopback,
-        false => PortBinding::Open,
+        let address = parse_address(fields.nth(1)?.strip_suffix(&port)?)?;
+        (state.is_none() || fields.nth(1) == state).then_some(address)
+    };
+    table.lines().filter_map(address_of).collect()
+}
+
+/// The kernel prints an address as words of 32 bits, each in the processor's byte order.
+fn parse_address(hex: &str) -> Option<IpAddr> {
+    let word =
+        |index: usize| u32::from_str_radix(hex.get(index * 8..index * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
+    if hex.len() == 8 {
+        return word(0).map(IpAddr::from);
     }
+    let octets = <[u8; 16]>::try_from([word(0)?, word(1)?, word(2)?, word(3)?].as_flattened()).ok()?;
+    Some(IpAddr::from(octets).to_canonical())
 }
 
 #[cfg(all(test, target_endian = "little"))]
@@ -59,12 +94,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_udp_socket_on_the_ipv6_loopback_does_not_count() {
+    fn only_sockets_that_the_mesh_reaches_count() {
         let line = |address: &str| format!("0: {address}:0035 00000000:0000 07\n");
-        let [ipv6, ipv4, all] = ["00000000000000000000000001000000", "0100007F", "00000000"].map(line);
-        assert_eq!(
-            ["", &ipv4, &all].map(|other| binding(&format!("{ipv6}{other}"), 53, None)),
-            [PortBinding::Unbound, PortBinding::Loopback, PortBinding::Open]
-        );
+        let unreachable =
+            ["00000000000000000000000001000000", "0200007F", "0200", "é200007F"].map(line).concat();
+        for (address, expected) in [
+            ("", PortBinding::Unbound),
+            ("0100007F", PortBinding::Loopback),
+            ("0000000000000000FFFF00000100007F", PortBinding::Loopback),
+            ("00000000", PortBinding::Open),
+            ("050012C6", PortBinding::Open),
+            ("00000000000000000000000000000000", PortBinding::Open),
+        ] {
+            let table = format!("{unreachable}{}", line(address));
+            assert_eq!(PortBinding::in_table(&table, 53), expected, "{address}");
+            assert_eq!(PortBinding::in_table(&table, 54), PortBinding::Unbound);
+        }
     }
 }

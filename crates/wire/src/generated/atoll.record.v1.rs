@@ -1054,6 +1054,9 @@ pub struct RegionCluster {
     /// The ports that edges lead to, although some revision keeps them private.
     #[prost(message, repeated, tag = "13")]
     pub private_ports: ::prost::alloc::vec::Vec<PrivatePort>,
+    /// The names of the ports to which the edges send datagrams. An empty name is the main port.
+    #[prost(string, repeated, tag = "14")]
+    pub udp_ports: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A port at which the instances of a revision refuse the edges' clients.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

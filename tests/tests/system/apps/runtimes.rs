@@ -333,7 +333,7 @@ impl Runtime {
 }
 
 /// Compiles a static program that serves and makes connections, and tells each caller its address.
-pub(super) fn build_probe(program: &Path) {
+pub(crate) fn build_probe(program: &Path) {
     let options = ["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", PROBE, "-o"];
     let _built =
         CliOutput::from(Command::new("rustc").args(options).arg(program).output().unwrap()).expect_code(0);

@@ -1,9 +1,10 @@
 //! Programs in virtual machines of their own, emulated: that takes both cores.
 
 use atoll_testkit::containers::Engine;
-use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
+use atoll_testkit::{Options, Platform, free_port, require, wait_for, wait_until};
 use rustix::process::Signal;
 use std::fs;
+use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -97,6 +98,39 @@ fn a_program_runs_in_a_virtual_machine() {
     let tail = exit["output_tail"].as_str().unwrap();
     assert!(tail.contains("hello"), "{tail}");
     assert!(!tail.contains(String::from_utf8(own_kernel).unwrap().trim()), "{tail}");
+}
+
+#[test]
+fn a_guest_is_healthy_only_with_its_udp_ports() {
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
+    let (platform, listen) = (start(), free_port());
+    let manifest = |bound: u16| {
+        let text = format!(
+            r#"manifest = 2
+app = "echo"
+regions.cdg.min = 1
+udp = [{{ listen = {listen}, to = "main", port = "echo" }}]
+[service.main]
+run = ["sh", "-c", "./probe serve-udp 0.0.0.0:53 & ./probe serve-udp 127.0.0.1:{bound}"]
+files = ["probe"]
+protocol = "udp"
+port = 53
+ports.echo = {{ port = 7, protocol = "udp" }}
+stop_timeout = "1s"
+"#
+        );
+        let folder = platform.manifest("echo", &text);
+        crate::apps::runtimes::build_probe(&folder.join("probe"));
+        folder
+    };
+    platform.deploy(&manifest(7));
+    let failed = platform.atoll().run_in(&manifest(8), &["deploy"]).expect_code(3);
+    assert!(failed.stderr.contains("nothing receives IPv4 datagrams on UDP port 7"), "{}", failed.stderr);
+    let client = UdpSocket::bind("127.0.0.1:0").unwrap();
+    client.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    wait_until("the first revision answers", Duration::from_secs(60), || {
+        client.send_to(b"ping", ("127.0.0.1", listen)).and_then(|_| client.recv(&mut [0; 512])).is_ok()
+    });
 }
 
 const JOURNAL: &str = r#"manifest = 1

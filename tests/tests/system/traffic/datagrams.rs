@@ -209,31 +209,49 @@ protocol = "udp"
     wait_until("its successor answers", SOON, || ask(&client, "start").is_some_and(|start| start != first));
 }
 
+/// An echo server for `[[udp]]` at `listen`, whose port is 5000. It has a UDP socket at each address, in Python's notation.
+fn echo_manifest(listen: u16, protocol: &str, addresses: &str) -> String {
+    format!(
+        r#"manifest = 2
+app = "echo"
+regions.cdg.min = 1
+udp = [{{ listen = {listen}, to = "main" }}]
+[service.main]
+run = ["python3", "-c", """import select, socket
+def bind(host, port):
+    server = socket.socket(socket.AF_INET6 if ':' in host else socket.AF_INET, socket.SOCK_DGRAM)
+    if ':' in host: server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+    server.bind((host, port))
+    return server
+servers, stream = [bind(*address) for address in [{addresses}]], socket.create_server(('', 5000))
+while server := select.select(servers, [], [])[0][0]: server.sendto(*server.recvfrom(99))"""]
+files = []
+protocol = "{protocol}"
+port = 5000
+"#
+    )
+}
+
 #[test]
 fn a_revision_that_never_binds_its_port_does_not_replace_one_that_serves() {
     require!("basics", "root", "namespaces");
     let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
-    let manifest = |bound: u16| {
-        let text = format!(
-            r#"manifest = 2
-app = "echo"
-regions.cdg.min = 1
-udp = [{{ listen = {port}, to = "main" }}]
-[service.main]
-run = ["python3", "-c", """import socket
-server = socket.socket(type=socket.SOCK_DGRAM)
-server.bind(('', {bound}))
-while True: server.sendto(*server.recvfrom(99))"""]
-files = []
-protocol = "udp"
-port = 5000
-"#
-        );
-        platform.manifest("echo", &text)
-    };
-    platform.deploy(&manifest(5000));
-    let failed = platform.atoll().run_in(&manifest(5001), &["deploy"]).expect_code(3);
-    assert!(failed.stderr.contains("nothing listens on UDP port 5000"), "{}", failed.stderr);
+    let manifest = |addresses| platform.manifest("echo", &echo_manifest(port, "udp", addresses));
+    platform.deploy(&manifest("('::', 5000), ('127.0.0.1', 5000)"));
+    let unreachable = manifest("('', 5001), ('::', 5000), ('127.0.0.2', 5000)");
+    let failed = platform.atoll().run_in(&unreachable, &["deploy"]).expect_code(3);
+    assert!(failed.stderr.contains("nothing receives IPv4 datagrams on UDP port 5000"), "{}", failed.stderr);
     let client = client((Ipv4Addr::LOCALHOST, port).into());
     assert_eq!(wait_for("the first revision answers", SOON, || ask(&client, "ping")), "ping");
+}
+
+#[test]
+fn a_deploy_warns_of_a_tcp_service_that_lacks_the_socket_for_its_udp_port() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    for (addresses, is_warned) in [("('', 5001)", true), ("('', 5000)", false)] {
+        let folder = platform.manifest("echo", &echo_manifest(port, "tcp", addresses));
+        let deployed = platform.atoll().run_in(&folder, &["deploy"]).expect_code(0);
+        assert_eq!(deployed.stderr.contains("`[[udp]]` leads to its port 5000"), is_warned, "{deployed:?}");
+    }
 }
