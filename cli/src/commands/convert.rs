@@ -23,8 +23,11 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
         let new = atoll_manifest::parse(&text, &old.file, &old.folder).map_err(|_| unchanged())?;
         super::add::replace(&args.file, &text)
             .map_err(|error| failure::io(format!("cannot write {}", old.file), &error))?;
-        let changed = new.services.iter().filter(|(name, spec)| old.services.get(*name) != Some(spec));
-        changes = changed.flat_map(|(name, spec)| consequences(name, old.services.get(name), spec)).collect();
+        let services = new.services.iter();
+        changes =
+            services.flat_map(|(name, spec)| consequences(name, old.services.get(name), spec)).collect();
+        let may_opt_out =
+            new.services.iter().any(|(name, spec)| gains_identity(old.services.get(name), spec));
         changes.extend(new.builds.keys().map(|name| format!("{name}: its build gets a committed .env")));
         let is_proxied = |spec: &ServiceSpec| spec.public && spec.site.is_none();
         changes.extend(new.services.values().any(is_proxied).then(|| {
@@ -38,7 +41,8 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
         }));
         out::note(&format!("converted {} to `manifest = {VERSION}`", old.file));
         changes.iter().for_each(|change| out::note(&format!("  {change}")));
-        out::note("then run `atoll deploy`; `network_identity = false` keeps a service as it is");
+        let opt_out = if may_opt_out { "; `network_identity = false` keeps a service as it is" } else { "" };
+        out::note(&format!("then run `atoll deploy`{opt_out}"));
     } else {
         out::note(&format!("{} has `manifest = {VERSION}` already", old.file));
     }
@@ -48,8 +52,12 @@ pub(super) fn run(args: &ConvertArgs, global: &Global) -> Outcome {
     Ok(())
 }
 
+fn gains_identity(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> bool {
+    spec.network_identity && old.is_none_or(|old| !old.network_identity)
+}
+
 fn consequences(name: &ServiceName, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Vec<String> {
-    let all = [
+    let of_identity = [
         (
             spec.protocol.accepts_connections(),
             "callers no longer come from 127.0.0.1, so its rules and passwords must admit them",
@@ -67,10 +75,6 @@ fn consequences(name: &ServiceName, old: Option<&ServiceSpec>, spec: &ServiceSpe
             "its hostname becomes its name; if its data is kept under the present one, set `hostname` to that, which `atoll exec SERVICE -- hostname` prints",
         ),
         (
-            spec.protocol.accepts_connections() && old.is_some_and(|old| old.drain_ms != spec.drain_ms),
-            "a deploy waits only 5 s for its open requests, since all clients wait meanwhile: set `drain` if they need longer",
-        ),
-        (
             spec.is_database() && !spec.scrub_command.is_empty(),
             "unless it is a known database, its `scrub_command` now runs on its volumes before it starts, and no longer as its client",
         ),
@@ -79,7 +83,12 @@ fn consequences(name: &ServiceName, old: Option<&ServiceSpec>, spec: &ServiceSpe
             "the app's services can reach the ports that it opens beyond loopback",
         ),
     ];
-    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("{name}: {text}")).collect()
+    let drain = (
+        spec.protocol.accepts_connections() && old.is_some_and(|old| old.drain_ms != spec.drain_ms),
+        "a deploy waits only 5 s for its open requests, since all clients wait meanwhile: set `drain` if they need longer",
+    );
+    let all = of_identity.into_iter().filter(|_| gains_identity(old, spec)).chain([drain]);
+    all.filter(|(applies, _)| *applies).map(|(_, text)| format!("{name}: {text}")).collect()
 }
 
 /// Changes nothing but the number.

@@ -52,6 +52,7 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
             bundle: spec.bundle.clone(),
             public: spec.public,
             primary: spec.primary,
+            manifest_version: spec.manifest_version,
             ..ServiceSpec::default()
         };
         if *spec != (ServiceSpec { protocol: Protocol::Http, ..bare }) || spec.bundle.is_none() {

@@ -219,3 +219,22 @@ fn routes_mix_files_and_services(site: &Site) {
     });
     assert_eq!((failing.wait().unwrap().code(), site.get("/")), (Some(3), ok("two")));
 }
+
+#[test]
+fn a_site_and_an_external_service_convert_to_version_2() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let external = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let manifest = format!(
+        "{SITE}[service.api]\nendpoints = [\"127.0.0.1:{}\"]\n[regions]\ncdg.min = 1\n",
+        external.local_addr().unwrap().port()
+    );
+    let site = Site { folder: platform.manifest("site", &manifest), platform };
+    site.write("index.html", "one");
+    site.platform.deploy(&site.folder);
+    let advice = site.platform.atoll().run_in(&site.folder, &["convert"]).expect_code(0).stderr;
+    assert!(!advice.contains("127.0.0.1") && !advice.contains("network_identity"), "{advice}");
+    site.write("index.html", "two");
+    site.platform.deploy(&site.folder);
+    assert_eq!(site.get("/"), ok("two"));
+}
