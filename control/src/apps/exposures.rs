@@ -2,7 +2,8 @@
 
 mod transition;
 
-use super::effect::{standing, starts_release};
+use super::effect::{self, standing, starts_release};
+use super::host_names::keep_primary;
 use super::pending::gives_way;
 use super::public_ports::Side;
 use super::routes::hosts_of;
@@ -21,7 +22,11 @@ pub(crate) fn of_deploy(
     app: &CompiledApp,
     only: Option<&ServiceName>,
 ) -> Vec<String> {
-    let exposures = transitions(change, org, app, |service, transition| {
+    // Host names follow the app as it is stored, with its other services and the primary one that control chooses.
+    let deployed = only.map_or_else(|| Ok(app.clone()), |name| effect::only(change, org, app, name));
+    let deployed = deployed.and_then(|deployed| keep_primary(change, org, deployed));
+    let named = deployed.as_ref().unwrap_or(app);
+    let exposures = transitions(change, org, (app, named), |service, transition| {
         if only.is_some_and(|only| only != transition.name) {
             return None;
         }
@@ -52,22 +57,25 @@ pub(super) fn withdrawn_ports(
     org: &OrgName,
     app: &CompiledApp,
 ) -> Vec<(ServiceName, Option<PortName>)> {
-    let ports = transitions(change, org, app, |_, transition| {
+    let ports = transitions(change, org, (app, app), |_, transition| {
         Vec::from_iter(transition.late_ports().into_iter().map(|port| (transition.name.clone(), port)))
     });
     ports.concat()
 }
 
-/// Describes the exposures that a rollback of the whole app has left after [`withdrawn_ports`].
+/// Describes the [`withdrawn_ports`] of a rollback of the whole app, and the exposures that it has left after those.
 pub(super) fn of_rollback(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
-    transitions(change, org, app, |_, transition| transition.crossed_port()).into_iter().flatten().collect()
+    let found = transitions(change, org, (app, app), |_, transition| {
+        Vec::from_iter(transition.withdrawal().into_iter().chain(transition.crossed_port()))
+    });
+    found.concat()
 }
 
-/// Judges each service that gets other instances on the way to `app`.
+/// Judges each service that gets other instances on the way to `app`. The host names are then those of `named`.
 fn transitions<T>(
     change: &Change<'_>,
     org: &OrgName,
-    app: &CompiledApp,
+    (app, named): (&CompiledApp, &CompiledApp),
     judge: impl Fn(&Service, Transition<'_>) -> T,
 ) -> Vec<T> {
     let services = change.list::<Service>(&format!("{org}/{}/", app.app));
@@ -77,7 +85,7 @@ fn transitions<T>(
     };
     let present = BTreeMap::from_iter(services.iter().filter_map(spec));
     let hosts = hosts_of(change, org, &app.app).routing;
-    let (labels, next_labels) = (host_labels(&app.app, &present), host_labels(&app.app, &app.services));
+    let (labels, next_labels) = (host_labels(&app.app, &present), named.host_labels());
     let verdict = |service: &Service| {
         let name = &service.cluster.service;
         let (spec, next) =

@@ -133,6 +133,12 @@ impl HostNames {
         Self(wanted.into_iter().filter(is_public).chain(previous).collect())
     }
 
+    /// Drops the names of closed services. Those pass to no other service, which would get requests not meant for it.
+    pub(super) fn without(mut self, is_closed: impl Fn(&ServiceName) -> bool) -> Self {
+        self.0.retain(|_, service| !is_closed(service));
+        self
+    }
+
     /// The names of a service: two while a deploy changes its name.
     pub(super) fn of<'a>(&'a self, service: &'a ServiceName) -> impl Iterator<Item = &'a String> {
         self.0.iter().filter(move |(_, owner)| *owner == service).map(|(domain, _)| domain)

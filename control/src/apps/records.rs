@@ -59,9 +59,9 @@ pub(crate) fn publish(
         match revision {
             Some(mut revision) => {
                 cutover.apply(&service.cluster.service, &mut revision.spec);
-                revision.spec.public &= !private.withholds(&service.cluster.service);
                 new_ports::withhold(change, &service.cluster, &mut revision.spec.listeners);
                 specs.insert(service.cluster.service.clone(), revision.spec.clone());
+                revision.spec.public &= !private.withholds(&service.cluster.service);
                 services.push((service, revision));
             }
             None => {
@@ -71,7 +71,8 @@ pub(crate) fn publish(
             }
         }
     }
-    let names = HostNames::served(change, &context.zone, (org, app), deploy.as_ref(), &specs);
+    let names = HostNames::served(change, &context.zone, (org, app), deploy.as_ref(), &specs)
+        .without(|service| private.withholds(service));
     undone_rules::prune(change, org, app)?;
     let mut hosts = routes::hosts_of(change, org, app);
     let (published, mut reached) = (hosts.published(), hosts.reached());

@@ -293,3 +293,59 @@ async fn a_route_opens_only_the_revision_that_it_selects() {
         assert_eq!(refusing(&platform).contains(&1), !succeeds);
     }
 }
+
+#[tokio::test]
+async fn an_undone_deploy_leaves_a_route_open_that_selects_another_revision() {
+    let labelled = |version: &str| {
+        let mut app = app(version, true);
+        app["services"]["api"]["labels"] = json!({ "v": version });
+        app["hosts"][0]["routes"][0]["select"] = json!("v = 1");
+        app
+    };
+    let platform = after([labelled("1"), labelled("2")]).await;
+    let answer = accept(&platform, labelled("3")).await;
+    place(&platform, "api").await;
+    end(&platform, &answer, false).await;
+    assert!(has_route(&platform), "{:?}", targets(&platform));
+    assert_eq!(refusing(&platform), [2, 3]);
+}
+
+/// `shop` with these services, each with the version of its code and whether it is public.
+fn services(services: &[(&str, &str, bool)]) -> Value {
+    let mut app = app("", false);
+    let template = app["services"].take()["api"].take();
+    for (name, version, is_public) in services {
+        app["services"][name] = template.clone();
+        app["services"][name]["public"] = json!(is_public);
+        app["services"][name]["env"] = json!({ "VERSION": version });
+    }
+    app
+}
+
+#[tokio::test]
+async fn the_address_does_not_pass_on_implicitly_from_a_service_with_new_private_code() {
+    let platform = after([services(&[("web", "1", true), ("api", "1", true)])]).await;
+    let next = services(&[("web", "private", false), ("api", "1", true), ("proxy", "1", true)]);
+    for query in ["", "dry_run=true", "service=web"] {
+        let path = format!("/v1/apps/shop?{query}");
+        let (status, answer) = platform.call(Method::PUT, &path, None, next.clone()).await;
+        assert_eq!((status, &answer["code"]), (409, &json!("needs-two-deploys")), "{query}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn the_address_of_a_closed_service_passes_to_no_other() {
+    let proxied = services(&[("api", "private", false), ("admin", "1", true), ("web", "1", true)]);
+    let mut direct = services(&[("api", "open", true), ("admin", "1", true)]);
+    direct["services"]["api"]["primary"] = json!(true);
+    let platform = after([proxied]).await;
+    let (_, answer) = platform.call(Method::PUT, "/v1/apps/shop?confirm=1", None, direct).await;
+    end(&platform, &answer, true).await;
+    let (status, answer) = roll_back(&platform, json!({})).await;
+    assert!(status == 202 && answer.to_string().contains("closes at once"), "{answer}");
+    assert_eq!(refusing(&platform), [1]);
+    place(&platform, "api").await;
+    end(&platform, &answer, false).await;
+    let domains = Vec::from_iter(hosts(&platform).into_iter().flat_map(|host| host.domains));
+    assert_eq!(domains, ["admin--shop.localhost"]);
+}

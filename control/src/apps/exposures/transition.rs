@@ -43,6 +43,15 @@ impl Transition<'_> {
         ))
     }
 
+    /// A rollback closes the [late ports](Self::late_ports) at once.
+    pub(super) fn withdrawal(&self) -> Option<String> {
+        Some(format!(
+            "{} closes at once, because the earlier revision keeps it private. If the earlier version sends those \
+             requests to another service, they fail until that one is healthy",
+            describe(self.name, self.late_ports().first()?.as_ref())
+        ))
+    }
+
     fn late_closing(&self) -> Option<String> {
         let port = describe(self.name, self.late_ports().first()?.as_ref());
         let is_built = self.next.spec.image.as_ref().is_some_and(|image| image.reference.is_empty());

@@ -61,13 +61,18 @@ impl PrivateInstances {
         self.0.iter().any(|one| one.service == *service && !one.spec.public)
     }
 
-    /// Whether the route would lead to a port of the service that is private for such an instance.
+    /// Whether the route would lead to a port of the service that is private for such an instance. One that selects
+    /// other revisions stays open: should it fall back to the instance, [its sidecar refuses](super::private_ports).
     fn closes(&self, route: &RouteSpec, service: &ServiceName) -> bool {
         let is_private = |one: &Leftover| {
             Side { spec: &one.spec, hosts: &[] }.has(route.port.as_ref())
                 && !one.public_ports.contains(&route.port)
         };
-        self.0.iter().any(|one| one.service == *service && is_private(one))
+        let is_reached = |one: &Leftover| {
+            let mut targets = route.targets().filter(|(target, _)| *target == service);
+            targets.any(|(_, select)| select.is_none_or(|select| select.selects(&one.spec.labels)))
+        };
+        self.0.iter().any(|one| one.service == *service && is_private(one) && is_reached(one))
     }
 
     /// Changes the routes that would lead to a private instance. `wanted` are the hosts after the deploy.
@@ -105,9 +110,7 @@ pub(in crate::apps) fn warning(change: &Change<'_>, latest: &Deploy, service: &S
     private.0.first()?;
     let Revision { spec, number, .. } = change.get(RevisionKey(cluster, target.as_ref()?))?;
     let hosts = change.get::<App>(AppKey(&latest.org, &latest.app))?.hosts;
-    let is_closed = |route: &RouteSpec| {
-        route.targets().any(|(service, _)| service == name) && private.closes(route, name)
-    };
+    let is_closed = |route: &RouteSpec| private.closes(route, name);
     let is_missed =
         (private.withholds(name) && spec.public) || hosts.iter().flat_map(|host| &host.routes).any(is_closed);
     let remedy = match release {

@@ -2,6 +2,8 @@
 //! gateways fall back to any of its instances: one that a route keeps, or one on a host that has missed a deploy.
 
 use super::target_of;
+use crate::apps::host_names::former_primary;
+use crate::apps::pending::latest_deploy;
 use crate::apps::public_ports::{Ports, Side};
 use crate::apps::revision_shares::alike;
 use crate::apps::routes::{Hosts, auth_services, hosts_of, selected_by};
@@ -83,7 +85,11 @@ pub(super) fn of_service(
         return Vec::new();
     }
     let ClusterName { org, app, service: name } = &service.cluster;
-    let open = Side { spec: published, hosts: &hosts_of(change, org, app).routing }.public_ports(name);
+    let mut open = Side { spec: published, hosts: &hosts_of(change, org, app).routing }.public_ports(name);
+    let deploy = latest_deploy(change, org, app).filter(|deploy| !deploy.state.is_final());
+    if deploy.and_then(|deploy| former_primary(change, &deploy)).as_ref() == Some(name) {
+        open.insert(None);
+    }
     // Every revision counts: a host that returns may still run an instance that is no longer placed.
     let all = change.list::<Revision>(&format!("{}/", service.cluster));
     let mut found = Vec::new();
