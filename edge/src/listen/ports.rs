@@ -15,8 +15,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Time after which a port that could not be opened is tried again.
-const RETRY: Duration = Duration::from_secs(10);
+/// The backoff for a port that could not be opened. It starts short, because a worker may still be closing that port.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// A socket for one worker. It is closed when `closed` is cancelled.
 #[derive(Debug)]
@@ -70,12 +71,13 @@ impl PortBinder {
     /// Follows the ports; never returns.
     pub(crate) async fn run(mut self) {
         let mut changes = self.shared.views.port_changes();
+        let mut backoff = RETRY_MIN;
         loop {
             let failed = self.update();
             tokio::select! {
                 // The sender lives as long as the edge.
-                Ok(()) = changes.changed() => {}
-                () = tokio::time::sleep(RETRY), if failed => {}
+                Ok(()) = changes.changed() => backoff = RETRY_MIN,
+                () = tokio::time::sleep(backoff), if failed => backoff = (backoff * 10).min(RETRY_MAX),
             }
         }
     }

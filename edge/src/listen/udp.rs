@@ -95,8 +95,10 @@ pub(crate) async fn serve_port(
     tokio::select! {
         error = port.receive(&worker) => warn!(port = number, %error, "a UDP port has failed"),
         () = closed.cancelled() => {}
-        () = drain.draining() => {}
+        () = drain.draining() => return,
     }
+    // Its flows share the socket, which could not be bound again while one of them lasts.
+    port.flows.take().values().for_each(|flow| flow.end.cancel());
 }
 
 impl Port {
