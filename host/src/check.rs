@@ -216,8 +216,10 @@ impl Target {
 
     /// Looks for the UDP port among the sockets of the program's network, since UDP has no handshake. It blocks.
     pub(crate) fn check_udp_binding(&self) -> Result<(), CheckError> {
-        let network = self.network.as_ref().and_then(|first| first.network().ok());
-        let is_bound = network.is_some_and(|network| network.udp_binding(self.port) != PortBinding::Unbound);
+        let binding =
+            |first: &FirstProcess| Some(first.network().ok()?.udp_binding(first.address, self.port));
+        let is_bound =
+            self.network.as_ref().and_then(binding).is_some_and(|found| found != PortBinding::Unbound);
         is_bound.ok_or(CheckError::Unbound(self.port))
     }
 

@@ -24,6 +24,7 @@ mod shared_volumes;
 mod sidecar;
 mod start_error;
 mod stop;
+mod udp_ports;
 mod volume_image;
 mod volume_size;
 mod volumes;
@@ -234,8 +235,8 @@ impl Instance {
                 None => self.next_event().await,
             };
             self.count(&event);
-            if matches!(event, Event::Checked { outcome: Ok(()), .. }) && self.review_udp_ports() {
-                self.report().await;
+            if matches!(event, Event::Checked { outcome: Ok(()), .. }) {
+                self.review_udp_ports().await;
             }
             let actions = self.supervisor.handle(self.now(), event);
             self.end_volume_trial().await;
@@ -258,7 +259,7 @@ impl Instance {
 
     async fn next_event(&mut self) -> Event {
         let timeout = self.supervisor.timeout();
-        let began = self.began;
+        let (began, udp_review) = (self.began, self.next_udp_review());
         let due = async {
             match timeout {
                 // Wake up one millisecond late rather than too early, which would cost an extra turn.
@@ -303,6 +304,10 @@ impl Instance {
             }
             Some(()) = OptionFuture::from(self.inputs.resource_check.map(tokio::time::sleep_until)) => {
                 self.check_resources().await;
+                Event::Tick
+            }
+            Some(()) = OptionFuture::from(udp_review.map(tokio::time::sleep_until)) => {
+                self.review_udp_ports().await;
                 Event::Tick
             }
             () = due => Event::Tick,

@@ -451,8 +451,11 @@ impl Inbound {
         match port {
             _ if !is_udp => self.probe(from, port).await.is_ok(),
             InboundPort::Undeclared { number, .. } => {
-                let network = self.serving.borrow().network.clone();
-                network.is_some_and(|network| network.udp_binding(number) == PortBinding::Open)
+                let (network, own) = {
+                    let serving = self.serving.borrow();
+                    (serving.network.clone(), serving.own_address)
+                };
+                network.is_some_and(|network| network.udp_binding(own, number) == PortBinding::Open)
             }
             InboundPort::Main | InboundPort::Named(_) | InboundPort::OtherProtocol { .. } => true,
         }

@@ -6,7 +6,7 @@ use crate::check::{CheckError, exec};
 use crate::container;
 use crate::state::InstanceRecord;
 use crate::supervisor::{CheckFailure, Event, Timing};
-use atoll_model::{Check, CheckKind, PortName, Protocol};
+use atoll_model::{Check, CheckKind, Protocol};
 use std::time::Instant;
 
 /// The checks of an instance. By default its ports must be open, and its image's check must pass. Without either, the
@@ -45,25 +45,6 @@ pub(super) const fn timing_of(check: &Check) -> Timing {
 }
 
 impl Instance {
-    /// Finds the ports that `[[udp]]` leads to, and that the program has not bound. Returns whether they have changed.
-    /// They are only warned of: such a port may serve TCP too, or have a check of its own.
-    pub(super) fn review_udp_ports(&mut self) -> bool {
-        let Some(target) = self.program.target.as_ref().filter(|_| sees_udp_sockets(&self.saved)) else {
-            return false;
-        };
-        let policy_ports = self.sidecar.state.borrow().policy.as_ref().map(|policy| policy.udp_ports.clone());
-        let number = |name: String| match name.is_empty() {
-            true => self.has_port().then_some(self.saved.port),
-            false => self.saved.spec.ports.get(&name.parse::<PortName>().ok()?).map(|named| named.port),
-        };
-        let ports = policy_ports.into_iter().flatten().filter_map(number);
-        let unbound =
-            Vec::from_iter(ports.filter(|port| target.at_named_port(*port).check_udp_binding().is_err()));
-        let has_changed = unbound != self.program.unbound_udp_ports;
-        self.program.unbound_udp_ports = unbound;
-        has_changed
-    }
-
     /// Chooses the checks again for a program that has been started: they depend on its image and its runtime.
     pub(super) fn choose_checks(&mut self) {
         self.checks = checks_of(&self.saved);

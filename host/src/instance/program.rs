@@ -3,6 +3,7 @@
 use super::container::GuestContainer;
 use super::data_watch::FinalSearch;
 use super::start_error::StartError;
+use super::udp_ports::UdpPorts;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report, driver, exit_record};
 use crate::backups::pause::PauseEnd;
@@ -47,8 +48,7 @@ pub(super) struct ProgramState {
     pub(super) is_killed: bool,
     /// Whether it ended while the machine shut down. That exit was not its own, so it runs again after the boot.
     pub(super) ended_in_shutdown: bool,
-    /// The ports that `[[udp]]` leads to, and that it had not bound at its last successful check.
-    pub(super) unbound_udp_ports: Vec<u16>,
+    pub(super) udp_ports: UdpPorts,
     pub(super) pause_end: PauseEnd,
     pub(super) size_watch: Option<SizeWatch>,
     pub(super) volume_watch: Option<tokio_util::sync::DropGuard>,
@@ -78,7 +78,7 @@ impl ProgramState {
             stop_until: None,
             is_killed: false,
             ended_in_shutdown: false,
-            unbound_udp_ports: Vec::new(),
+            udp_ports: UdpPorts::default(),
             pause_end: PauseEnd::default(),
             size_watch: None,
             volume_watch: None,

@@ -70,11 +70,7 @@ impl Instance {
                 "it has no address of its own, and visitors and callers look local, because {cause}. `network_identity = false` accepts that"
             ));
         }
-        warnings.extend(self.program.unbound_udp_ports.iter().map(|port| {
-            format!(
-                "`[[udp]]` leads to its port {port}, where nothing receives IPv4 datagrams: bind it to 0.0.0.0 or 127.0.0.1"
-            )
-        }));
+        warnings.extend(self.program.udp_ports.warnings());
         let is_public = self.sidecar.state.borrow().policy.as_ref().is_some_and(|policy| policy.public);
         let only_ipv6 = self.program.target.as_ref().is_some_and(|target| target.ip().is_ipv6());
         if is_public && only_ipv6 && !has_identity && self.saved.spec.protocol == Protocol::Tcp {

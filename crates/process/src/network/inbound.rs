@@ -49,8 +49,8 @@ impl InboundRoute {
         rustix::net::bind(&socket, &SocketAddr::from((self.source, 0)))?;
         let socket = UdpSocket::from_std(socket.into())?;
         let own = SocketAddr::from((self.destination, fallback.port()));
-        let is_loopback_only =
-            fallback.ip() == Ipv4Addr::LOCALHOST && network.is_udp_loopback_only(fallback.port());
+        let is_loopback_only = fallback.ip() == Ipv4Addr::LOCALHOST
+            && network.is_udp_loopback_only(self.destination, fallback.port());
         socket.connect(if is_loopback_only { fallback } else { own }).await?;
         Ok(socket)
     }

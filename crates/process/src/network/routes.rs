@@ -30,9 +30,15 @@ pub(super) fn install(socket: &OwnedFd, own: Ipv4Addr, has_identity: bool) -> io
     let address = [&[IPV4, 32, 0, 0][..], &index.to_ne_bytes(), &attribute(2, &own), &attribute(1, &own)];
     send(message(NEW_ADDRESS, REPLACE, &address.concat()))?;
     if has_identity {
-        let _lacks_ipv6 = send(local_route(IPV6, 96, &attribute(1, &IPV6_SOURCES.octets()))).is_err();
+        let _lacks_ipv6 =
+            send(local_route(IPV6, 96, LOOPBACK_INDEX, &attribute(1, &IPV6_SOURCES.octets()))).is_err();
     }
-    send(local_route(IPV4, 0, &attribute(7, &own)))
+    if has_ethernet {
+        // A socket with `SO_BINDTODEVICE` uses only the routes of its device. The metric leaves all others to `lo`.
+        let attributes = [attribute(7, &own), attribute(6, &1_u32.to_ne_bytes())].concat();
+        send(local_route(IPV4, 0, ETHERNET_INDEX, &attributes))?;
+    }
+    send(local_route(IPV4, 0, LOOPBACK_INDEX, &attribute(7, &own)))
 }
 
 fn link_up(index: u32) -> Vec<u8> {
@@ -49,13 +55,9 @@ fn new_ethernet(kind: &str) -> Vec<u8> {
     )
 }
 
-/// `ip route replace local PREFIX dev lo table main`
-fn local_route(family: u8, prefix_bits: u8, attributes: &[u8]) -> Vec<u8> {
+/// `ip route replace local PREFIX dev DEVICE table main`
+fn local_route(family: u8, prefix_bits: u8, device: u32, attributes: &[u8]) -> Vec<u8> {
     // The main table, a static route, the scope of the host, the type `local`.
     let header = [family, prefix_bits, 0, 0, 254, 4, 254, 2, 0, 0, 0, 0];
-    message(
-        NEW_ROUTE,
-        REPLACE,
-        &[&header[..], &attribute(4, &LOOPBACK_INDEX.to_ne_bytes()), attributes].concat(),
-    )
+    message(NEW_ROUTE, REPLACE, &[&header[..], &attribute(4, &device.to_ne_bytes()), attributes].concat())
 }

@@ -14,19 +14,19 @@ pub enum PortBinding {
     Unbound,
     /// A socket receives them only at 127.0.0.1.
     Loopback,
-    /// A socket is bound to an address outside loopback, or to all.
+    /// A socket is bound to the instance's address, or to all.
     Open,
 }
 
 impl PortBinding {
     /// The binding of a port in the text of `/proc/net/udp` and `udp6`. A socket on `[::]` counts as dual-stack.
     #[must_use]
-    pub fn in_table(table: &str, port: u16) -> Self {
-        Self::of(&local_addresses(table, port, None), || true)
+    pub fn in_table(table: &str, own: Ipv4Addr, port: u16) -> Self {
+        Self::of(&local_addresses(table, port, None), Some(own), || true)
     }
 
-    fn of(addresses: &[IpAddr], is_dual_stack: impl FnOnce() -> bool) -> Self {
-        let is_open = addresses.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback())
+    fn of(addresses: &[IpAddr], own: Option<Ipv4Addr>, is_dual_stack: impl FnOnce() -> bool) -> Self {
+        let is_open = own.into_iter().chain([Ipv4Addr::UNSPECIFIED]).any(|ip| addresses.contains(&ip.into()))
             || (addresses.iter().any(IpAddr::is_unspecified) && is_dual_stack());
         match is_open {
             true => Self::Open,
@@ -37,17 +37,17 @@ impl PortBinding {
 }
 
 impl NetworkNamespace {
-    /// The binding of a UDP port.
+    /// The binding of a UDP port. `own` is the instance's address, if it has a network identity.
     #[must_use]
-    pub fn udp_binding(&self, port: u16) -> PortBinding {
-        PortBinding::of(&local_addresses(&self.table("udp"), port, None), || self.is_dual_stack(port))
+    pub fn udp_binding(&self, own: Option<Ipv4Addr>, port: u16) -> PortBinding {
+        PortBinding::of(&local_addresses(&self.table("udp"), port, None), own, || self.is_dual_stack(port))
     }
 
     /// Whether the binding is [`PortBinding::Loopback`]. Each new flow asks, so this avoids `sock_diag` where it can.
-    pub(super) fn is_udp_loopback_only(&self, port: u16) -> bool {
+    pub(super) fn is_udp_loopback_only(&self, own: Ipv4Addr, port: u16) -> bool {
         let addresses = local_addresses(&self.table("udp"), port, None);
         addresses.contains(&LOOPBACK)
-            && PortBinding::of(&addresses, || self.is_dual_stack(port)) == PortBinding::Loopback
+            && PortBinding::of(&addresses, Some(own), || self.is_dual_stack(port)) == PortBinding::Loopback
     }
 
     /// Whether a socket listens at a TCP port, on any address.
@@ -95,9 +95,11 @@ mod tests {
 
     #[test]
     fn only_sockets_that_the_mesh_reaches_count() {
+        let own = Ipv4Addr::new(198, 18, 0, 5);
         let line = |address: &str| format!("0: {address}:0035 00000000:0000 07\n");
-        let unreachable =
-            ["00000000000000000000000001000000", "0200007F", "0200", "é200007F"].map(line).concat();
+        let unreachable = ["00000000000000000000000001000000", "0200007F", "010012C6", "0200", "é200007F"]
+            .map(line)
+            .concat();
         for (address, expected) in [
             ("", PortBinding::Unbound),
             ("0100007F", PortBinding::Loopback),
@@ -107,8 +109,8 @@ mod tests {
             ("00000000000000000000000000000000", PortBinding::Open),
         ] {
             let table = format!("{unreachable}{}", line(address));
-            assert_eq!(PortBinding::in_table(&table, 53), expected, "{address}");
-            assert_eq!(PortBinding::in_table(&table, 54), PortBinding::Unbound);
+            assert_eq!(PortBinding::in_table(&table, own, 53), expected, "{address}");
+            assert_eq!(PortBinding::in_table(&table, own, 54), PortBinding::Unbound);
         }
     }
 }

@@ -19,12 +19,13 @@ pub(super) async fn run(address: Ipv4Addr, ports: &[u16], table: &Path) -> io::R
     let mut placeholders = BTreeMap::new();
     loop {
         let text = read(table).unwrap_or_default();
-        let wanted =
-            Vec::from_iter(ports.iter().filter_map(|&port| match PortBinding::in_table(&text, port) {
+        let wanted = Vec::from_iter(ports.iter().filter_map(|&port| {
+            match PortBinding::in_table(&text, address, port) {
                 PortBinding::Unbound => None,
                 PortBinding::Loopback => Some((Ipv4Addr::LOCALHOST, port)),
                 PortBinding::Open => Some((address, port)),
-            }));
+            }
+        }));
         for at in &wanted {
             if !placeholders.contains_key(at) {
                 placeholders.extend(UdpSocket::bind(at).map(|socket| (*at, socket)));

@@ -77,7 +77,7 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
         + &name_server(&folder, dns)
         + &format!(
             "[service.syslog]\nrun = {}\nprotocol = \"udp\"\nregions = {{ cdg = {{ min = 2 }} }}\n\
-             [[udp]]\nlisten = {syslog}\nto = \"syslog\"\n",
+             [[udp]]\nlisten = {syslog}\nto = \"syslog\"\nflow.idle = \"1h\"\n",
             probe_words().replace("probe.py", "syslog.py")
         );
     fs::write(folder.join("syslog.py"), SYSLOG).unwrap();
@@ -246,12 +246,42 @@ fn a_revision_that_never_binds_its_port_does_not_replace_one_that_serves() {
 }
 
 #[test]
-fn a_deploy_warns_of_a_tcp_service_that_lacks_the_socket_for_its_udp_port() {
+fn a_deploy_warns_of_an_unchecked_udp_port_that_gets_no_datagrams() {
     require!("basics", "root", "namespaces");
     let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
-    for (addresses, is_warned) in [("('', 5001)", true), ("('', 5000)", false)] {
-        let folder = platform.manifest("echo", &echo_manifest(port, "tcp", addresses));
+    for (protocol, addresses, has_identity, is_warned) in [
+        ("tcp", "('', 5001)", true, true),
+        ("tcp", "('', 5000)", true, false),
+        ("udp", "('198.18.0.1', 5000)", false, true),
+    ] {
+        let text = format!("{}network_identity = {has_identity}", echo_manifest(port, protocol, addresses));
+        let folder = platform.manifest("echo", &text);
         let deployed = platform.atoll().run_in(&folder, &["deploy"]).expect_code(0);
         assert_eq!(deployed.stderr.contains("`[[udp]]` leads to its port 5000"), is_warned, "{deployed:?}");
+    }
+}
+
+#[test]
+fn a_socket_that_is_bound_to_eth0_answers() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let to_device = "server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b'eth0'); server.bind(";
+    let text = echo_manifest(port, "udp", "('', 5000)").replace("server.bind(", to_device);
+    platform.deploy(&platform.manifest("echo", &text));
+    let client = client((Ipv4Addr::LOCALHOST, port).into());
+    assert_eq!(wait_for("the program answers", SOON, || ask(&client, "ping")), "ping");
+}
+
+#[test]
+fn a_port_opens_again_although_it_had_a_flow_when_it_closed() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let open =
+        echo_manifest(port, "udp", "('', 5000)").replace(r#""main" }"#, r#""main", flow.idle = "1h" }"#);
+    let client = client((Ipv4Addr::LOCALHOST, port).into());
+    for _ in 0..2 {
+        platform.deploy(&platform.manifest("echo", &open));
+        assert_eq!(wait_for("the program answers", SOON, || ask(&client, "ping")), "ping");
+        platform.deploy(&platform.manifest("echo", &open.replace("udp = [", "# [")));
     }
 }
