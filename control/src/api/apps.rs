@@ -420,6 +420,7 @@ fn check_transition(
     only: Option<&ServiceName>,
 ) -> Result<Vec<String>, Problem> {
     let mut found = api.store.read(|store| crate::apps::exposures::of_deploy(store, org, app, only));
+    found.extend(api.store.read(|store| host_names::detours::of_deploy(store, org, app, only)));
     if !host_names::is_manifest_2(&app.services) {
         return Ok(found);
     }

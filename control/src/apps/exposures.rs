@@ -2,8 +2,8 @@
 
 mod transition;
 
-use super::effect::{self, standing, starts_release};
-use super::host_names::keep_primary;
+use super::effect::{standing, starts_release};
+use super::host_names::detours::deployed_app;
 use super::pending::gives_way;
 use super::public_ports::Side;
 use super::routes::hosts_of;
@@ -22,10 +22,7 @@ pub(crate) fn of_deploy(
     app: &CompiledApp,
     only: Option<&ServiceName>,
 ) -> Vec<String> {
-    // Host names follow the app as it is stored, with its other services and the primary one that control chooses.
-    let deployed = only.map_or_else(|| Ok(app.clone()), |name| effect::only(change, org, app, name));
-    let deployed = deployed.and_then(|deployed| keep_primary(change, org, deployed));
-    let named = deployed.as_ref().unwrap_or(app);
+    let named = &deployed_app(change, org, app, only);
     let exposures = transitions(change, org, (app, named), |service, transition| {
         if only.is_some_and(|only| only != transition.name) {
             return None;

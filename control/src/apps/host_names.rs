@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 pub(super) mod custom_domains;
+pub(crate) mod detours;
 mod protections;
 
 use super::fault::Fault;

@@ -3,7 +3,7 @@
 use super::checkpoints::checkpoints;
 use crate::state::store::Change;
 use crate::state::store::objects::{Checkpoint, Revision};
-use atoll_model::{ClusterName, HostSpec, PortName, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, HostSpec, PortName, Selector, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// Ports of a service by name. `None` is its main port.
@@ -17,15 +17,25 @@ pub(super) struct Side<'a> {
 }
 
 impl Side<'_> {
+    /// The ports to which routes lead this revision's visitors. A route that selects other revisions does not count.
     pub(super) fn routed_ports(self, name: &ServiceName) -> Ports {
+        let matches = |select: Option<&Selector>| select.is_none_or(|it| it.selects(&self.spec.labels));
         let routes = self.hosts.iter().flat_map(|host| &host.routes);
-        let routed = routes.filter(|route| route.targets().any(|(service, _)| service == name));
+        let routed = routes
+            .filter(|route| route.targets().any(|(service, select)| service == name && matches(select)));
         routed.map(|route| route.port.clone()).collect()
     }
 
     pub(super) fn public_ports(self, name: &ServiceName) -> Ports {
         let listened = self.spec.listeners.iter().map(|listener| listener.target_port.clone());
         self.routed_ports(name).into_iter().chain(listened).chain(self.spec.public.then_some(None)).collect()
+    }
+
+    /// The public ports of any revision of the service. A gateway may fall back to this one at all of them.
+    pub(super) fn reachable_ports(self, name: &ServiceName) -> Ports {
+        let routes = self.hosts.iter().flat_map(|host| &host.routes);
+        let routed = routes.filter(|route| route.targets().any(|(service, _)| service == name));
+        routed.map(|route| route.port.clone()).chain(self.public_ports(name)).collect()
     }
 
     pub(super) fn has(self, port: Option<&PortName>) -> bool {
@@ -68,7 +78,7 @@ pub(super) fn never_public(
     let former = Vec::from_iter(checkpoints(change, org, app).iter().filter_map(public_ports));
     let is_private = |port: &Option<PortName>| {
         Side { spec: &revision.spec, hosts }.has(port.as_ref())
-            && former.iter().all(|ports| !ports.contains(port))
+            && former.iter().chain(&revision.public_ports).all(|ports| !ports.contains(port))
     };
     let port = Side { spec, hosts }
         .public_ports(name)

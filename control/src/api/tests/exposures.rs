@@ -349,3 +349,57 @@ async fn the_address_of_a_closed_service_passes_to_no_other() {
     let domains = Vec::from_iter(hosts(&platform).into_iter().flat_map(|host| host.domains));
     assert_eq!(domains, ["admin--shop.localhost"]);
 }
+
+#[tokio::test]
+async fn a_part_of_a_manifest_does_not_give_the_address_to_a_third_service() {
+    let with_primary = |primary: &str, code: &str| {
+        let mut app = services(&[("site", "1", true), ("next", code, true), ("web", "1", true)]);
+        app["services"][primary]["primary"] = json!(true);
+        app["services"]["next"]["release"] = json!({ "strategy": "bluegreen" });
+        app
+    };
+    let platform = after([with_primary("site", "1")]).await;
+    for (query, code) in [("", "2"), ("service=site", "1")] {
+        let path = format!("/v1/apps/shop?{query}");
+        let (status, answer) = platform.call(Method::PUT, &path, None, with_primary("next", code)).await;
+        assert!(status == 409 && answer.to_string().contains("would lead to `web`"), "{query}: {answer}");
+    }
+    end(&platform, &accept(&platform, with_primary("next", "1")).await, true).await;
+    let (status, answer) = roll_back(&platform, json!({ "service": "next", "revision": 1 })).await;
+    assert!(status == 409 && answer.to_string().contains("would lead to `web`"), "{answer}");
+    accept(&platform, with_primary("next", "2")).await;
+}
+
+#[tokio::test]
+async fn a_part_of_a_manifest_does_not_lose_the_address() {
+    let platform = after([services(&[("proxy", "1", true), ("web", "1", false)])]).await;
+    let direct = services(&[("proxy", "1", false), ("web", "2", true)]);
+    let mut released = direct.clone();
+    released["services"]["web"]["release"] = json!({ "strategy": "bluegreen" });
+    let (status, answer) = platform.call(Method::PUT, "/v1/apps/shop", None, released).await;
+    assert!(status == 409 && answer.to_string().contains("would stop answering"), "{answer}");
+    end(&platform, &accept(&platform, direct).await, true).await;
+    let (status, answer) = roll_back(&platform, json!({ "service": "web" })).await;
+    assert!(status == 409 && answer.to_string().contains("would stop answering"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_route_that_selects_another_revision_makes_no_port_public() {
+    let labelled = |version: &str, is_routed: bool| {
+        let mut app = app(version, true);
+        app["services"]["api"]["labels"] = json!({ "v": version });
+        let old = json!({ "match": { "path": "/old/**" }, "to": "api", "select": "v = 1" });
+        app["hosts"][0]["routes"] =
+            [old].into_iter().chain(is_routed.then(|| json!({ "to": "api" }))).collect();
+        app
+    };
+    let platform = after([labelled("1", false), labelled("2", false), labelled("3", true)]).await;
+    for path in ["/v1/apps/shop", "/v1/apps/shop?service=api"] {
+        let (status, answer) = platform.call(Method::PUT, path, None, labelled("4", false)).await;
+        assert_eq!((status, &answer["code"]), (409, &json!("needs-two-deploys")), "{answer}");
+    }
+    let (status, answer) = roll_back(&platform, json!({ "service": "api" })).await;
+    assert_eq!((status, &answer["code"]), (409, &json!("not-restorable")), "{answer}");
+    assert_eq!(roll_back(&platform, json!({})).await.0, 202);
+    assert_eq!(targets(&platform), ["api"], "only the route to the first revision stays");
+}

@@ -27,7 +27,10 @@ impl Transition<'_> {
     /// keeps `public` and the edges' ports until its promotion.
     pub(super) fn late_ports(&self) -> Ports {
         let Self { name, present, next, .. } = *self;
-        let mut open = if self.is_release { present.public_ports(name) } else { present.routed_ports(name) };
+        let mut open = Side { hosts: present.hosts, ..next }.routed_ports(name);
+        if self.is_release {
+            open.extend(Side { hosts: &[], ..present }.public_ports(name));
+        }
         open.extend(self.passes_host_name.then_some(None));
         open.difference(&next.public_ports(name)).filter(|port| next.has(port.as_ref())).cloned().collect()
     }
@@ -72,7 +75,8 @@ impl Transition<'_> {
     /// Routes apply when a release starts, while the present revision still serves.
     fn early_opening(&self) -> Option<String> {
         let Self { name, present, next, .. } = *self;
-        let (routed, open) = (next.routed_ports(name), present.public_ports(name));
+        let (routed, open) =
+            (Side { hosts: next.hosts, ..present }.routed_ports(name), present.public_ports(name));
         let port = routed.difference(&open).find(|port| self.is_release && present.has(port.as_ref()))?;
         Some(format!(
             "a route would lead visitors to {}, which the present revision keeps private, and that revision serves \
@@ -84,7 +88,7 @@ impl Transition<'_> {
     /// Routes can hide a port that is public by name, and another revision may give that name to a private listener.
     pub(super) fn crossed_port(&self) -> Option<String> {
         let Self { name, present, next, .. } = *self;
-        let (before, after) = (present.public_ports(name), next.public_ports(name));
+        let (before, after) = (present.reachable_ports(name), next.reachable_ports(name));
         let mut chosen =
             before.union(&after).filter(|_| before != after && !before.is_empty() && !after.is_empty());
         let (old, new) = chosen.find_map(|port| {

@@ -86,7 +86,7 @@ impl PrivateInstances {
             let alike = wanted.iter().filter(|other| other.domains == host.domains);
             let successors = Vec::from_iter(alike.flat_map(|other| &other.routes));
             host.routes.retain_mut(|route| {
-                if is_withdrawn(route) {
+                if is_withdrawn(route) && !successors.contains(&&*route) {
                     let Some(next) = successors.iter().find(|next| next.matched == route.matched) else {
                         return false;
                     };

@@ -85,7 +85,7 @@ pub(super) fn of_service(
         return Vec::new();
     }
     let ClusterName { org, app, service: name } = &service.cluster;
-    let mut open = Side { spec: published, hosts: &hosts_of(change, org, app).routing }.public_ports(name);
+    let mut open = Side { spec: published, hosts: &hosts_of(change, org, app).routing }.reachable_ports(name);
     let deploy = latest_deploy(change, org, app).filter(|deploy| !deploy.state.is_final());
     if deploy.and_then(|deploy| former_primary(change, &deploy)).as_ref() == Some(name) {
         open.insert(None);

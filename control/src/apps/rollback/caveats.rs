@@ -1,7 +1,7 @@
 //! Finds what a rollback can't bring back: code that was never uploaded, values of secrets, and migrated data.
 
 use super::RollbackPlan;
-use crate::apps::host_names::is_manifest_2;
+use crate::apps::host_names::{detours, is_manifest_2};
 use crate::apps::records::target_of;
 use crate::apps::rejection::DeployRejection;
 use crate::apps::variables;
@@ -83,7 +83,8 @@ pub(super) fn check(
     Ok(warnings)
 }
 
-/// Refuses to put a revision that was never public behind the routes, which a rollback of it `alone` leaves.
+/// Refuses to put a revision that was never public behind the routes, which a rollback of it `alone` leaves. Such a
+/// rollback must not give the app's address away either.
 ///
 /// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
 fn check_exposure(
@@ -101,12 +102,17 @@ fn check_exposure(
     let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
     let is_replaced = target.is_none_or(|target| !target.spec.runs_like(&revision.spec));
     let port = public_ports::never_public(change, revision, (&revision.spec, &app.hosts));
-    let Some(port) = port.filter(|_| is_replaced) else { return Ok(Vec::new()) };
-    let why = format!(
-        "a route leads visitors to {port}, which was private while revision {} ran. Remove the route first, or roll \
-         the whole app back with `atoll rollback {}`",
-        revision.number, app.app
-    );
+    let exposure = port.filter(|_| is_replaced).map(|port| {
+        format!(
+            "a route leads visitors to {port}, which was private while revision {} ran. Remove the route first, or roll \
+             the whole app back with `atoll rollback {}`",
+            revision.number, app.app
+        )
+    });
+    let why = match (exposure, detours::of_rollback(change, org, app, &revision.cluster.service)) {
+        (Some(why), _) | (None, Err(why)) => why,
+        (None, Ok(notice)) => return Ok(Vec::from_iter(notice)),
+    };
     if is_manifest_2(&app.services) { Err(DeployRejection::NotRestorable(why)) } else { Ok(vec![why]) }
 }
 

@@ -1,0 +1,105 @@
+//! Finds where the app's address would go when only a part of a manifest applies: in a release, or in the deploy or
+//! rollback of one service. The primary service then follows from a mix of settings, which nobody has chosen.
+
+use super::{Specs, keep_primary, standing_specs};
+use crate::apps::effect::{self, starts_release};
+use crate::state::store::Change;
+use crate::state::store::objects::Service;
+use atoll_model::app::{CompiledApp, primary_service};
+use atoll_model::{OrgName, ServiceName, ServiceSpec};
+
+/// The app that a deploy stores: with its other services if it is `only` of one, and with control's choice of primary.
+pub(in crate::apps) fn deployed_app(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> CompiledApp {
+    let merged = only.map_or_else(|| Ok(app.clone()), |name| effect::only(change, org, app, name));
+    // The deploy itself reports a rejection.
+    merged.and_then(|merged| keep_primary(change, org, merged)).unwrap_or_else(|_| app.clone())
+}
+
+/// Describes a state on a deploy's way in which the address is with neither its present nor its wanted service.
+pub(crate) fn of_deploy(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Option<String> {
+    let standing = standing_specs(change, org, &app.app);
+    let wanted = deployed_app(change, org, app, None).services;
+    let chosen = [Some(primary_service(&standing)?), primary_service(&wanted)];
+    let detour = |specs: &Specs| {
+        let primary = primary_service(specs);
+        (!chosen.contains(&primary)).then(|| describe(primary))
+    };
+    let deployed = deployed_app(change, org, app, only).services;
+    if let Some((name, what)) = only.zip(detour(&deployed)) {
+        return Some(format!("after a deploy of `{name}` alone, {what}. Deploy the whole app"));
+    }
+    // Releases are promoted or aborted in any order: try all held back, each one alone, and all but each one.
+    let held = held_back(change, org, app, (&standing, &deployed), only);
+    let with_held = |is_held: &dyn Fn(&ServiceName) -> bool| {
+        let mut specs = deployed.clone();
+        specs.extend(held.clone().into_iter().filter(|(name, _)| is_held(name)));
+        detour(&specs)
+    };
+    held.keys().find_map(|name| {
+        let what = with_held(&|_| true)
+            .or_else(|| with_held(&|other| other == name))
+            .or_else(|| with_held(&|other| other != name))?;
+        Some(format!(
+            "{what} until the release of `{name}` is promoted, and after an abort. Change `public` and `primary` in a \
+             deploy that starts no release; if `{name}` has the address and keeps it, first deploy `primary = true` for it"
+        ))
+    })
+}
+
+/// The present specifications of the services whose `public` or `primary` changes only when a release is promoted.
+fn held_back(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    (standing, deployed): (&Specs, &Specs),
+    only: Option<&ServiceName>,
+) -> Specs {
+    let flags = |spec: &ServiceSpec| (spec.public, spec.primary);
+    let held = |service: Service| {
+        let name = &service.cluster.service;
+        let (present, next) = (standing.get(name)?, deployed.get(name)?);
+        let is_released = only.is_none_or(|only| only == name)
+            && !present.runs_like(next)
+            && starts_release(&service, next);
+        (is_released && flags(present) != flags(next)).then(|| (name.clone(), present.clone()))
+    };
+    change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(held).collect()
+}
+
+/// Describes what the rollback of one service does to the address. `app` has the services afterwards.
+///
+/// # Errors
+/// If the app has other services, and the address passes to one of them or is lost.
+pub(in crate::apps) fn of_rollback(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    name: &ServiceName,
+) -> Result<Option<String>, String> {
+    let (standing, next) = (standing_specs(change, org, &app.app), primary_service(&app.services));
+    if primary_service(&standing).is_none_or(|present| Some(present) == next) {
+        return Ok(None);
+    }
+    let what = format!("with that revision of `{name}`, {}", describe(next));
+    match next == Some(name) || app.services.len() == 1 {
+        true => Ok(Some(what)),
+        false => Err(format!("{what}. Roll the whole app back with `atoll rollback {}`", app.app)),
+    }
+}
+
+fn describe(primary: Option<&ServiceName>) -> String {
+    match primary {
+        Some(name) => format!("the app's address would lead to `{name}`"),
+        None => "the app's address would stop answering".to_owned(),
+    }
+}
