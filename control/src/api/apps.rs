@@ -421,6 +421,10 @@ fn check_transition(
 ) -> Result<Vec<String>, Problem> {
     let mut found = api.store.read(|store| crate::apps::exposures::of_deploy(store, org, app, only));
     found.extend(api.store.read(|store| host_names::detours::of_deploy(store, org, app, only)));
+    if only.is_none() {
+        let zone = api.context().zone;
+        found.extend(api.store.read(|store| host_names::protections::outrun(store, &zone, org, app)));
+    }
     if !host_names::is_manifest_2(&app.services) {
         return Ok(found);
     }

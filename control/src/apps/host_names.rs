@@ -3,7 +3,7 @@
 pub(super) mod changes;
 pub(super) mod custom_domains;
 pub(crate) mod detours;
-mod protections;
+pub(crate) mod protections;
 
 use super::fault::Fault;
 use super::pending::latest_deploy;

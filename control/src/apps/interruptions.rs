@@ -4,10 +4,11 @@ use super::effect::starts_release;
 use super::host_names::Specs;
 use super::records::cutover::may_keep;
 use super::records::target_of;
+use super::routes::hosts_of;
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::app::CompiledApp;
-use atoll_model::{AllowRule, ClusterName, OrgName, ServiceSpec};
+use atoll_model::{AllowRule, ClusterName, HostSpec, OrgName, ServiceSpec};
 
 /// Describes each interruption that a deploy of the whole app would cause, and the two deploys that avoid it.
 pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
@@ -27,7 +28,26 @@ pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -
     }
     let revoked =
         released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
-    revoked.chain(closed_port(&released, &present, &app.services)).collect()
+    let routing = hosts_of(change, org, &app.app).routing;
+    let hosts = Vec::from_iter(routing.iter().chain(&app.hosts));
+    let kept = kept_predecessor(&hosts, &present, &app.services);
+    revoked.chain(closed_port(&released, &present, &app.services)).chain(kept).collect()
+}
+
+/// A route keeps the revision that it selects running, although that one must stop before its successor starts.
+fn kept_predecessor(hosts: &[&HostSpec], present: &Specs, next: &Specs) -> Option<String> {
+    let mut targets = hosts.iter().flat_map(|host| &host.routes).flat_map(|route| route.targets());
+    targets.find_map(|(name, select)| {
+        let (select, old, new) = (select?, present.get(name)?, next.get(name)?);
+        let is_kept = select.selects(&old.labels) && !select.selects(&new.labels);
+        (is_kept && new.stops_before_successor() && !old.runs_like(new)).then(|| {
+            format!(
+                "the route with `select = \"{}\"` keeps the present revision of `{name}` running, which must stop before \
+                 the next one starts. Remove that `select` in a deploy of its own first",
+                select.as_str()
+            )
+        })
+    })
 }
 
 /// A caller's present revision serves through its release, and after an abort. The rules of others change at once.

@@ -403,3 +403,66 @@ async fn a_route_that_selects_another_revision_makes_no_port_public() {
     assert_eq!(roll_back(&platform, json!({})).await.0, 202);
     assert_eq!(targets(&platform), ["api"], "only the route to the first revision stays");
 }
+
+#[tokio::test]
+async fn a_release_does_not_hold_back_a_name_that_protections_may_rely_on() {
+    // `blog` is released. Each state has the public services, and the primary one.
+    let state = |code: &str, public: &[&str], primary: &str| {
+        let all = [("blog", code), ("web", "1")];
+        let mut app = services(&all.map(|(name, code)| (name, code, public.contains(&name))));
+        app["services"]["blog"]["release"] = json!({ "strategy": "bluegreen" });
+        for (name, _) in all {
+            app["services"][name]["primary"] = json!(name == primary);
+        }
+        app
+    };
+    let both = &["blog", "web"][..];
+    for (before, next, refusal) in [
+        (state("1", &[], ""), state("2", both, "blog"), "would lead to `web`"),
+        (state("1", both, "blog"), state("2", both, "web"), "both `blog` and `web` would be primary"),
+        (state("1", both, "blog"), state("2", both, ""), "would lead to `blog`"),
+        (state("1", both, ""), state("2", both, "blog"), "would lead to `web`"),
+    ] {
+        let platform = after([before]).await;
+        let (status, answer) = platform.call(Method::PUT, "/v1/apps/shop", None, next).await;
+        assert!(status == 409 && answer.to_string().contains(refusal), "{refusal}: {answer}");
+    }
+    for before in [state("1", &[], ""), state("1", &["blog"], "")] {
+        accept(&after([before]).await, state("2", &["blog"], "blog")).await;
+    }
+}
+
+#[tokio::test]
+async fn new_code_does_not_answer_at_a_former_name_without_its_protections() {
+    let platform = after([services(&[("web", "1", true)])]).await;
+    let moved = |code| {
+        let mut app = services(&[("web", code, true), ("site", "1", true)]);
+        app["services"]["site"]["primary"] = json!(true);
+        let protection = json!({ "auth": [{ "forward": { "to": "site" } }] });
+        app["hosts"] = json!([{ "domains": ["web--shop.localhost"], "protection": protection }]);
+        app
+    };
+    let (status, answer) = platform.call(Method::PUT, "/v1/apps/shop", None, moved("staff")).await;
+    assert!(status == 409 && answer.to_string().contains("without the protections of web--shop"), "{answer}");
+    end(&platform, &accept(&platform, moved("1")).await, true).await;
+    accept(&platform, moved("staff")).await;
+}
+
+#[tokio::test]
+async fn a_route_does_not_keep_a_revision_that_must_stop_first() {
+    let labelled = |version: &str, is_selected: bool| {
+        let mut app = app(version, true);
+        app["services"]["api"]["labels"] = json!({ "v": version });
+        app["services"]["api"]["release"] = json!({ "strategy": "immediate" });
+        app["hosts"][0]["routes"][0]["select"] = json!(is_selected.then_some("v = 1"));
+        app
+    };
+    let platform = after([labelled("1", true)]).await;
+    for is_selected in [true, false] {
+        let (status, answer) =
+            platform.call(Method::PUT, "/v1/apps/shop", None, labelled("2", is_selected)).await;
+        assert!(status == 409 && answer.to_string().contains("must stop before"), "{answer}");
+    }
+    end(&platform, &accept(&platform, labelled("1", false)).await, true).await;
+    accept(&platform, labelled("2", false)).await;
+}

@@ -5,7 +5,7 @@ use super::{Specs, keep_primary, standing_specs};
 use crate::apps::effect::{self, starts_release};
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
-use atoll_model::app::{CompiledApp, primary_service};
+use atoll_model::app::{CompiledApp, host_labels, primary_service};
 use atoll_model::{OrgName, ServiceName, ServiceSpec};
 
 /// The app that a deploy stores: with its other services if it is `only` of one, and with control's choice of primary.
@@ -20,7 +20,7 @@ pub(in crate::apps) fn deployed_app(
     merged.and_then(|merged| keep_primary(change, org, merged)).unwrap_or_else(|_| app.clone())
 }
 
-/// Describes a state on a deploy's way in which the address is with neither its present nor its wanted service.
+/// Describes a state on a deploy's way in which a host name leads elsewhere than the manifest says.
 pub(crate) fn of_deploy(
     change: &Change<'_>,
     org: &OrgName,
@@ -28,16 +28,24 @@ pub(crate) fn of_deploy(
     only: Option<&ServiceName>,
 ) -> Option<String> {
     let standing = standing_specs(change, org, &app.app);
-    let wanted = deployed_app(change, org, app, None).services;
-    let chosen = [Some(primary_service(&standing)?), primary_service(&wanted)];
+    let present = primary_service(&standing);
+    let deployed = deployed_app(change, org, app, only).services;
+    if let Some(name) = only.filter(|_| present.is_some()) {
+        let (wanted, primary) = (deployed_app(change, org, app, None).services, primary_service(&deployed));
+        let is_chosen = [present, primary_service(&wanted)].contains(&primary);
+        if let Some(what) = two_primaries(&deployed).or_else(|| (!is_chosen).then(|| describe(primary))) {
+            return Some(format!("after a deploy of `{name}` alone, {what}. Deploy the whole app"));
+        }
+    }
+    // The manifest's protections apply when a release starts, so each service must have its new name by then.
+    let labels = host_labels(&app.app, &deployed);
     let detour = |specs: &Specs| {
         let primary = primary_service(specs);
-        (!chosen.contains(&primary)).then(|| describe(primary))
+        let is_lost = present.is_some() && primary.is_none() && primary_service(&deployed).is_some();
+        let mut meanwhile = host_labels(&app.app, specs).into_iter();
+        let is_renamed = meanwhile.any(|(name, label)| labels.get(&name).is_some_and(|next| *next != label));
+        two_primaries(specs).or_else(|| (is_lost || is_renamed).then(|| describe(primary)))
     };
-    let deployed = deployed_app(change, org, app, only).services;
-    if let Some((name, what)) = only.zip(detour(&deployed)) {
-        return Some(format!("after a deploy of `{name}` alone, {what}. Deploy the whole app"));
-    }
     // Releases are promoted or aborted in any order: try all held back, each one alone, and all but each one.
     let held = held_back(change, org, app, (&standing, &deployed), only);
     let with_held = |is_held: &dyn Fn(&ServiceName) -> bool| {
@@ -87,14 +95,20 @@ pub(in crate::apps) fn of_rollback(
     name: &ServiceName,
 ) -> Result<Option<String>, String> {
     let (standing, next) = (standing_specs(change, org, &app.app), primary_service(&app.services));
-    if primary_service(&standing).is_none_or(|present| Some(present) == next) {
+    let present = primary_service(&standing);
+    if present == next {
         return Ok(None);
     }
     let what = format!("with that revision of `{name}`, {}", describe(next));
-    match next == Some(name) || app.services.len() == 1 {
+    match present.is_none() || next == Some(name) || app.services.len() == 1 {
         true => Ok(Some(what)),
         false => Err(format!("{what}. Roll the whole app back with `atoll rollback {}`", app.app)),
     }
+}
+
+fn two_primaries(specs: &Specs) -> Option<String> {
+    let mut marked = specs.iter().filter(|(_, spec)| spec.primary).map(|(name, _)| name);
+    Some(format!("both `{}` and `{}` would be primary", marked.next()?, marked.next()?))
 }
 
 fn describe(primary: Option<&ServiceName>) -> String {
