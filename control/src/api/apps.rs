@@ -38,7 +38,8 @@ use crate::apps::quotas;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{AcceptOptions, Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{
-    Context, advertise, effect, host_names, node_support, preview, rule_warnings, seeding, volume_warnings,
+    Context, advertise, host_names, node_support, preview, rule_warnings, seeding, transitions,
+    volume_warnings,
 };
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
@@ -99,16 +100,12 @@ impl DeployOptions {
         org: &OrgName,
         app: CompiledApp,
     ) -> Result<CompiledApp, DeployRejection> {
-        let with_primary = |app| host_names::keep_primary(change, org, app);
-        match (&self.service, self.preview_ttl_ms) {
-            (Some(service), _) => effect::only(change, org, &app, service).and_then(with_primary),
-            (None, Some(_)) => {
-                preview::check_name(change, org, &app.app)?;
-                preview::check(&app)?;
-                Ok(preview::adapt(context, with_primary(app)?))
-            }
-            (None, None) => with_primary(app),
+        if self.preview_ttl_ms.is_none() {
+            return transitions::deployed_app(change, org, app, self.service.as_ref());
         }
+        preview::check_name(change, org, &app.app)?;
+        preview::check(&app)?;
+        Ok(preview::adapt(context, transitions::deployed_app(change, org, app, None)?))
     }
 }
 
@@ -293,7 +290,7 @@ pub(super) async fn deploy(
             volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
         }),
     );
-    warnings.extend(check_transition(&api, &caller.org, &compiled, options.service.as_ref())?);
+    warnings.extend(check_transition(&api, &caller.org, &compiled, &options)?);
     let quorum_loss = quorum_loss(&api, &caller.org, &compiled, options.service.as_ref());
     warnings.extend(
         api.store
@@ -412,28 +409,21 @@ pub(super) async fn remove(
 
 /// Refuses a deploy that would cut off what still serves, or expose it.
 ///
-/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings. Those about exposures are returned.
+/// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings, which are returned.
 fn check_transition(
     api: &Api,
     org: &OrgName,
     app: &CompiledApp,
-    only: Option<&ServiceName>,
+    options: &DeployOptions,
 ) -> Result<Vec<String>, Problem> {
-    let mut found = api.store.read(|store| crate::apps::exposures::of_deploy(store, org, app, only));
-    found.extend(api.store.read(|store| host_names::detours::of_deploy(store, org, app, only)));
-    if only.is_none() {
-        let zone = api.context().zone;
-        found.extend(api.store.read(|store| host_names::protections::outrun(store, &zone, org, app)));
-    }
+    let (zone, only) = (api.context().zone, options.service.as_ref());
+    let found =
+        api.store.read(|store| transitions::hazards(store, &zone, org, (app, only), options.intermediate));
     if !host_names::is_manifest_2(&app.services) {
         return Ok(found);
     }
-    if only.is_none() {
-        if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port) {
-            return Err(Problem::invalid("allow", why));
-        }
-        found =
-            [api.store.read(|store| crate::apps::interruptions::of_deploy(store, org, app)), found].concat();
+    if let Some(why) = app.services.iter().find_map(rule_warnings::opaque_port).filter(|_| only.is_none()) {
+        return Err(Problem::invalid("allow", why));
     }
     match found.into_iter().next() {
         Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),

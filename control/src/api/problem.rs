@@ -264,6 +264,7 @@ impl From<DeployRejection> for Problem {
             DeployRejection::NoApp(_)
             | DeployRejection::NoService { .. }
             | DeployRejection::NoCheckpoint(_)
+            | DeployRejection::NoEarlierRevision { .. }
             | DeployRejection::NoRevision { .. } => Self::not_found(text),
             DeployRejection::NotRestorable(_) => {
                 Self::conflict("not-restorable", "It can't be restored", text)

@@ -8,6 +8,25 @@ use atoll_model::app::CompiledApp;
 use atoll_model::{ClusterName, Kind, OrgName, Protocol, ServiceName, ServiceSpec};
 use atoll_wire::record;
 
+/// What a deploy asks for, and what it would store.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DeployRequest<'a> {
+    pub manifest: &'a CompiledApp,
+    /// The service that is deployed alone.
+    pub only: Option<&'a ServiceName>,
+    /// The whole app afterwards, with control's choice of primary.
+    pub deployed: &'a CompiledApp,
+    /// Whether it only prepares the deploy of the whole manifest.
+    pub is_intermediate: bool,
+}
+
+impl<'a> DeployRequest<'a> {
+    /// The request for a whole app whose primary service is chosen already, as in a rollback.
+    pub(super) const fn whole(app: &'a CompiledApp) -> Self {
+        Self { manifest: app, only: None, deployed: app, is_intermediate: false }
+    }
+}
+
 /// What happens to a service's instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -134,4 +153,9 @@ pub(crate) fn only(
 pub(super) fn starts_release(service: &Service, spec: &ServiceSpec) -> bool {
     // Without instances, there is nothing to judge.
     spec.release.is_side_by_side() && spec.regions.keys().any(|region| service.wanted(region, spec) > 0)
+}
+
+/// Whether a deploy starts a release for a service that runs `present`.
+pub(super) fn is_released(service: &Service, present: &ServiceSpec, next: &ServiceSpec) -> bool {
+    !present.runs_like(next) && starts_release(service, next)
 }

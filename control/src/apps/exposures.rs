@@ -2,8 +2,7 @@
 
 mod transition;
 
-use super::effect::{standing, starts_release};
-use super::host_names::detours::deployed_app;
+use super::effect::{DeployRequest, standing, starts_release};
 use super::pending::gives_way;
 use super::public_ports::Side;
 use super::routes::hosts_of;
@@ -15,15 +14,10 @@ use atoll_model::{OrgName, PortName, ServiceName};
 use std::collections::BTreeMap;
 use transition::Transition;
 
-/// Describes each exposure that a deploy would cause, and how to avoid it. With `only`, just that service is deployed.
-pub(crate) fn of_deploy(
-    change: &Change<'_>,
-    org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
-) -> Vec<String> {
-    let named = &deployed_app(change, org, app, only);
-    let exposures = transitions(change, org, (app, named), |service, transition| {
+/// Describes each exposure that a deploy would cause, and how to avoid it.
+pub(super) fn of_deploy(change: &Change<'_>, org: &OrgName, request: DeployRequest<'_>) -> Vec<String> {
+    let DeployRequest { manifest, only, deployed, .. } = request;
+    let exposures = transitions(change, org, (manifest, deployed), |service, transition| {
         if only.is_some_and(|only| only != transition.name) {
             return None;
         }

@@ -2,8 +2,8 @@
 
 pub(super) mod changes;
 pub(super) mod custom_domains;
-pub(crate) mod detours;
-pub(crate) mod protections;
+pub(super) mod detours;
+pub(super) mod protections;
 
 use super::fault::Fault;
 use super::pending::latest_deploy;
@@ -164,7 +164,7 @@ pub(super) fn former_primary(change: &Change<'_>, deploy: &Deploy) -> Option<Ser
 /// that has the name, or else the only one that becomes public.
 ///
 /// COMPAT(3a0bc0ae): before `manifest = 2` the name is lost, and a warning says so.
-pub(crate) fn keep_primary(
+pub(super) fn keep_primary(
     change: &Change<'_>,
     org: &OrgName,
     mut app: CompiledApp,
@@ -198,7 +198,7 @@ pub(crate) fn keep_primary(
 pub(super) fn faults(change: &Change<'_>, zone: &str, org: &OrgName, app: &CompiledApp) -> Vec<Fault> {
     let moves = protections::left_behind(change, zone, org, app).into_iter();
     let refused = moves.filter(|_| is_manifest_2(&app.services));
-    refused.map(|message| Fault { field: "hosts".to_owned(), message }).collect()
+    refused.map(|renaming| Fault { field: "hosts".to_owned(), message: renaming.advice() }).collect()
 }
 
 /// Warns of what an accepted deploy with this plan does to the app's domains.
@@ -208,7 +208,8 @@ pub(crate) fn warnings(
     (org, app): (&OrgName, &CompiledApp),
     plan: &[PlannedChange],
 ) -> Vec<String> {
-    [protections::left_behind(change, zone, org, app), changes::warnings(plan)].concat()
+    let moves = protections::left_behind(change, zone, org, app);
+    moves.iter().map(protections::Renaming::advice).chain(changes::warnings(plan)).collect()
 }
 
 /// Whether a deploy is the first with `manifest = 2` of an app that ran before.

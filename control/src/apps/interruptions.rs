@@ -1,6 +1,6 @@
 //! Finds changes that can't be made in one deploy without cutting off what still serves.
 
-use super::effect::starts_release;
+use super::effect::is_released;
 use super::host_names::Specs;
 use super::records::cutover::may_keep;
 use super::records::target_of;
@@ -8,46 +8,59 @@ use super::routes::hosts_of;
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::app::CompiledApp;
-use atoll_model::{AllowRule, ClusterName, HostSpec, OrgName, ServiceSpec};
+use atoll_model::route::RouteSpec;
+use atoll_model::{AllowRule, ClusterName, HostSpec, OrgName, ServiceName, ServiceSpec};
 
-/// Describes each interruption that a deploy of the whole app would cause, and the two deploys that avoid it.
-pub(crate) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+/// Describes each interruption that the deploy of `app` would cause, and the two deploys that avoid it.
+pub(super) fn of_deploy(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
     let (mut present, mut released) = (Specs::new(), Vec::new());
     for service in change.list::<Service>(&format!("{org}/{}/", app.app)) {
         let (name, Some(revision)) = (&service.cluster.service, target_of(change, &service)) else {
             continue;
         };
-        if app
-            .services
-            .get(name)
-            .is_some_and(|next| !revision.spec.runs_like(next) && starts_release(&service, next))
-        {
+        if app.services.get(name).is_some_and(|next| is_released(&service, &revision.spec, next)) {
             released.push(service.cluster.clone());
         }
         present.insert(name.clone(), revision.spec);
     }
     let revoked =
         released.iter().filter_map(|caller| revoked_access(caller, &released, (&present, &app.services)));
-    let routing = hosts_of(change, org, &app.app).routing;
-    let hosts = Vec::from_iter(routing.iter().chain(&app.hosts));
-    let kept = kept_predecessor(&hosts, &present, &app.services);
-    revoked.chain(closed_port(&released, &present, &app.services)).chain(kept).collect()
+    revoked.chain(closed_port(&released, &present, &app.services)).collect()
 }
 
-/// A route keeps the revision that it selects running, although that one must stop before its successor starts.
-fn kept_predecessor(hosts: &[&HostSpec], present: &Specs, next: &Specs) -> Option<String> {
-    let mut targets = hosts.iter().flat_map(|host| &host.routes).flat_map(|route| route.targets());
-    targets.find_map(|(name, select)| {
-        let (select, old, new) = (select?, present.get(name)?, next.get(name)?);
-        let is_kept = select.selects(&old.labels) && !select.selects(&new.labels);
-        (is_kept && new.stops_before_successor() && !old.runs_like(new)).then(|| {
+/// Describes a route that selects an earlier revision of a service whose revisions can't run side by side.
+pub(super) fn kept_predecessor(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Option<String> {
+    let routing = hosts_of(change, org, &app.app).routing;
+    let targets = |hosts| Vec::from_iter(routes_of(hosts).flat_map(RouteSpec::targets));
+    // The present routes apply until the new instances serve.
+    let is_replaced = |name: &ServiceName| {
+        let service = change.get_raw::<Service>(&format!("{org}/{}/{name}", app.app));
+        let present = service.and_then(|service| target_of(change, &service));
+        present.zip(app.services.get(name)).is_some_and(|(present, next)| !present.spec.runs_like(next))
+    };
+    let present = targets(&routing).into_iter().filter(|(name, _)| is_replaced(name));
+    present.chain(targets(&app.hosts)).find_map(|(name, select)| {
+        let (select, next) = (select?, app.services.get(name)?);
+        (only.is_none_or(|only| only == name)
+            && next.stops_before_successor()
+            && !select.selects(&next.labels))
+        .then(|| {
             format!(
-                "the route with `select = \"{}\"` keeps the present revision of `{name}` running, which must stop before \
-                 the next one starts. Remove that `select` in a deploy of its own first",
+                "the route with `select = \"{}\"` needs another revision of `{name}`, which must stop before \
+                 this one starts. Remove that `select` in a deploy of its own first",
                 select.as_str()
             )
         })
     })
+}
+
+fn routes_of(hosts: &[HostSpec]) -> impl Iterator<Item = &RouteSpec> {
+    hosts.iter().flat_map(|host| &host.routes)
 }
 
 /// A caller's present revision serves through its release, and after an abort. The rules of others change at once.

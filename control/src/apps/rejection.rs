@@ -74,6 +74,11 @@ pub(crate) enum DeployRejection {
         known: Vec<u64>,
     },
     #[error(
+        "{service} has no earlier revision to go back to; `atoll revisions` lists those that can run: {}",
+        listed(known)
+    )]
+    NoEarlierRevision { service: ServiceName, known: Vec<u64> },
+    #[error(
         "revision {number} of {service} failed when it was deployed; those that can run are {}",
         listed(known)
     )]

@@ -8,6 +8,7 @@ use super::host_names::is_manifest_2;
 use super::plan::{PlannedChange, plan_changes};
 use super::redeploy::{names, one, services_of};
 use super::rejection::DeployRejection;
+use super::routes::selected_by;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use super::undo::make_way;
 use super::{Context, exposures, history, node_support, release};
@@ -76,23 +77,31 @@ pub(crate) fn plan_rollback(
             _ => return Err(DeployRejection::WhichService { app: app.clone(), services: names(&services) }),
         },
     };
-    plan.changes = plan_changes(change, context, org, &plan.app)?;
+    caveats::check_renamings(change, &context.zone, org, &plan.app)?;
+    plan.changes = plan_changes(change, context, org, &plan.app)
+        .map_err(|rejection| caveats::explain(&plan, rejection))?;
     plan.changes.retain(|planned| {
         let is_meant =
             plan.checkpoint.is_some() || plan.revisions.keys().any(|name| name.as_str() == planned.name);
         is_meant && planned.action != "keep"
     });
-    plan.changes.extend(services.iter().filter(|service| service.release.is_some()).map(|service| {
-        PlannedChange {
-            action: "remove".to_owned(),
-            object: "release".to_owned(),
-            name: service.cluster.service.to_string(),
-            detail: "its new revision gets no more requests".to_owned(),
-        }
-    }));
+    plan.changes.extend(services.iter().filter_map(|service| ended_release(change, service, &plan.app)));
     plan.warnings = caveats::check(change, org, &plan)?;
     plan.warnings.extend(node_support::warnings(&context.world.borrow(), &plan.app));
     Ok(plan)
+}
+
+/// The change for a service's release, which a rollback to `app` ends.
+fn ended_release(change: &Change<'_>, service: &Service, app: &CompiledApp) -> Option<PlannedChange> {
+    let (name, id) = (&service.cluster.service, &service.release.as_ref()?.revision);
+    let mut targets = app.hosts.iter().flat_map(|host| &host.routes).flat_map(|route| route.targets());
+    let is_selected = |select| selected_by(change, &service.cluster, select).iter().any(|one| one.id == *id);
+    let detail = match targets.any(|(to, select)| to == name && select.is_some_and(is_selected)) {
+        true => "its new revision gets only the requests of the routes that select it",
+        false => "its new revision gets no more requests",
+    };
+    let (action, object) = ("remove".to_owned(), "release".to_owned());
+    Some(PlannedChange { action, object, name: name.to_string(), detail: detail.to_owned() })
 }
 
 /// Chooses the newest checkpoint that differs from the app, and has nothing that was rolled back. `is_changing`: the app
@@ -182,6 +191,9 @@ fn find(change: &Change<'_>, service: &Service, which: RollbackTarget) -> Result
             Err(DeployRejection::RevisionFailed { service: name, number: revision.number, known: numbers() })
         }
         Some(revision) => Ok(revision.clone()),
+        None if which == RollbackTarget::Previous => {
+            Err(DeployRejection::NoEarlierRevision { service: name, known: numbers() })
+        }
         None => Err(DeployRejection::NoRevision { service: name, known: numbers() }),
     }
 }

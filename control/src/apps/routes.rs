@@ -173,6 +173,10 @@ pub(crate) fn keep_selected(
         .flat_map(|select: Selector| selected_by(change, &service.cluster, &select))
         .map(|revision| revision.id)
         .collect();
+    // A rollback starts its revision while the present routes still apply, and would wait for the kept one for ever.
+    if spec.is_manifest_2() && spec.stops_before_successor() {
+        kept.clear();
+    }
     kept.extend(service.pages.iter().map(|pages| pages.revision.clone()));
     let released = service.release.as_ref().map(|release| &release.revision);
     kept.retain(|id| Some(id) != service.target.as_ref() && Some(id) != released);

@@ -56,11 +56,16 @@ pub(crate) fn of_deploy(
         }
         return warnings;
     };
-    let warning = format!(
-        "`{service}` is deployed without the protections of the manifest that the app does not have yet; to apply \
-         them, deploy the whole app"
-    );
-    warnings.extend(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning));
+    let hosts =
+        gives_way(change, org, &stored).and_then(|deploy| deploy.hosts_before).unwrap_or(stored.hosts);
+    if hosts != app.hosts && stored.hosts_after_release.as_ref() != Some(&app.hosts) {
+        let omitted = match guards::lacks_any(&hosts, &app.hosts) {
+            true => "the protections of the manifest that the app does not have yet",
+            false => "the manifest's changes of `[[host]]`",
+        };
+        warnings
+            .push(format!("`{service}` is deployed without {omitted}; to apply them, deploy the whole app"));
+    }
     warnings
 }
 
@@ -117,11 +122,12 @@ fn untested_settings(Replacement { service, old, new, .. }: &Replacement<'_>) ->
     })
 }
 
-/// Warns that a release's analysis sees little of a service that does not speak HTTP.
+/// Warns that a release's analysis sees little of traffic other than HTTP.
 fn opaque_release(Replacement { service, new, .. }: &Replacement<'_>) -> Option<String> {
     let limit = match new.protocol {
         Protocol::Udp => "can't judge datagrams",
         Protocol::Tcp => "notices only connections that the new revision refuses, or ends without a reply",
+        _ if new.ports.values().any(|named| named.protocol == Protocol::Udp) => "can't judge datagrams",
         _ => return None,
     };
     (starts_release(service, new) && !new.release.manual).then(|| {

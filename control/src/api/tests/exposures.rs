@@ -466,3 +466,127 @@ async fn a_route_does_not_keep_a_revision_that_must_stop_first() {
     end(&platform, &accept(&platform, labelled("1", false)).await, true).await;
     accept(&platform, labelled("2", false)).await;
 }
+
+#[tokio::test]
+async fn a_service_alone_gets_no_address_that_its_manifest_gives_to_another() {
+    let platform = after([services(&[("web", "1", false), ("admin", "1", false)])]).await;
+    let next = services(&[("web", "1", true), ("admin", "1", true)]);
+    let (status, answer) =
+        platform.call(Method::PUT, "/v1/apps/shop?service=admin", None, next.clone()).await;
+    assert!(status == 409 && answer.to_string().contains("would lead to `admin`"), "{answer}");
+    assert_eq!(platform.call(Method::PUT, "/v1/apps/shop?service=web", None, next).await.0, 202);
+}
+
+fn guarded(mut app: Value, domain: &str) -> Value {
+    let protection = json!({ "auth": [{ "forward": { "to": "login" } }] });
+    app["hosts"] = json!([{ "domains": [domain], "protection": protection }]);
+    app
+}
+
+/// The ways in which a `[[host]]` keeps clients out.
+fn restrictions(domain: &str) -> [Value; 3] {
+    [
+        json!([{ "domains": [domain], "protection": { "auth": [{ "forward": { "to": "login" } }] } }]),
+        json!([{ "domains": [domain], "advertise": "region = fra" }]),
+        json!([{ "domains": [domain], "routes": [{ "respond": { "status": 403 } }] }]),
+    ]
+}
+
+#[tokio::test]
+async fn only_a_new_private_service_is_deployed_without_the_manifest_s_hosts() {
+    let version = |code| services(&[("web", code, true), ("login", code, false), ("new", code, false)]);
+    let platform = after([services(&[("web", "1", true), ("login", "1", false)])]).await;
+    for hosts in restrictions("shop.localhost") {
+        let mut next = version("2");
+        next["hosts"] = hosts;
+        for (service, expected) in [("web", 409), ("login", 409), ("new", 200)] {
+            let path = format!("/v1/apps/shop?dry_run=true&service={service}");
+            let (status, answer) = platform.call(Method::PUT, &path, None, next.clone()).await;
+            assert!(status == expected && answer.to_string().contains("deployed without the"), "{answer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_service_moves_away_from_a_name_that_keeps_clients_out() {
+    for hosts in restrictions("shop.localhost") {
+        let mut first = services(&[("admin", "1", true), ("login", "1", false)]);
+        let mut next = services(&[("admin", "1", true), ("login", "1", false), ("web", "1", true)]);
+        (first["hosts"], next["hosts"]) = (hosts.clone(), hosts);
+        let platform = after([first]).await;
+        for path in ["/v1/apps/shop", "/v1/apps/shop?service=web"] {
+            let (status, answer) = platform.call(Method::PUT, path, None, next.clone()).await;
+            assert!(status == 422 && answer.to_string().contains("do not apply"), "{answer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_rollback_of_a_service_does_not_open_it_without_its_protections() {
+    for (is_web_public, refusal) in [(false, "would lead to `admin`"), (true, "makes `admin` public")] {
+        let open = services(&[("web", "1", true), ("admin", "1", true), ("login", "1", false)]);
+        let closed = services(&[("web", "1", is_web_public), ("admin", "1", false), ("login", "1", false)]);
+        let platform = after([guarded(open, "admin--shop.localhost"), closed]).await;
+        let (status, answer) = roll_back(&platform, json!({ "service": "admin" })).await;
+        assert!(status == 409 && answer.to_string().contains(refusal), "{answer}");
+        assert_eq!(roll_back(&platform, json!({})).await.0, 202);
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_that_leaves_protections_behind_says_how_to_go_back() {
+    let first = services(&[("web", "1", true), ("login", "1", false)]);
+    let mut moved = services(&[("web", "1", true), ("site", "1", true), ("login", "1", false)]);
+    moved["services"]["site"]["primary"] = json!(true);
+    let platform = after([first, guarded(moved, "web--shop.localhost")]).await;
+    let (status, answer) = roll_back(&platform, json!({})).await;
+    assert!(
+        status == 409 && answer.to_string().contains("deploy the earlier version's manifest"),
+        "{answer}"
+    );
+}
+
+#[tokio::test]
+async fn no_command_keeps_a_selected_revision_that_must_stop_first() {
+    let labelled = |version: &str, select: Option<&str>| {
+        let mut app = app(version, true);
+        app["services"]["api"]["labels"] = json!({ "v": version });
+        app["services"]["api"]["release"] = json!({ "strategy": "immediate" });
+        app["hosts"][0]["routes"][0]["select"] = json!(select);
+        app
+    };
+    let platform = after([labelled("1", None), labelled("2", Some("v = 2"))]).await;
+    for (status, answer) in [
+        platform.call(Method::PUT, "/v1/apps/shop?service=api", None, labelled("3", Some("v = 3"))).await,
+        platform.call(Method::PUT, "/v1/apps/shop", None, labelled("2", Some("v = 1"))).await,
+        roll_back(&platform, json!({ "service": "api" })).await,
+    ] {
+        assert!(status == 409 && answer.to_string().contains("must stop before"), "{answer}");
+    }
+    assert_eq!(roll_back(&platform, json!({})).await.0, 202);
+    assert_eq!(platform.store.read(|store| store.get_raw::<Service>("default/shop/api")).unwrap().kept, []);
+}
+
+#[tokio::test]
+async fn a_rollback_names_the_ports_and_rules_that_it_removes() {
+    let mut with_port = app("2", false);
+    with_port["services"]["api"]["allow"] = json!([{ "from": ["web"] }]);
+    with_port["services"]["api"]["protocol"] = json!("tcp");
+    with_port["services"]["api"]["listeners"] = json!([{ "name": "raw", "port": 20_001 }]);
+    let platform = after([app("1", false)]).await;
+    let (status, answer) = roll_back(&platform, json!({ "service": "api" })).await;
+    assert!(status == 404 && answer.to_string().contains("has no earlier revision"), "{answer}");
+    end(&platform, &accept(&platform, with_port).await, true).await;
+    let (_, answer) = roll_back(&platform, json!({ "service": "api" })).await;
+    assert!(answer.to_string().contains("TCP port 20001 of the edges closes"), "{answer}");
+    assert!(answer.to_string().contains("api loses its `[[allow]]` rules"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_rollback_that_the_hosts_do_not_fit_says_how_to_go_back() {
+    let version =
+        |is_public| services(&[("web", "1", true), ("admin", "1", is_public), ("login", "1", false)]);
+    let platform = after([version(false), guarded(version(true), "admin--shop.localhost")]).await;
+    let (status, answer) = roll_back(&platform, json!({ "service": "admin" })).await;
+    assert!(status == 409 && answer.to_string().contains("Roll the whole app back"), "{answer}");
+}

@@ -1,53 +1,41 @@
 //! Finds where the app's address would go when only a part of a manifest applies: in a release, or in the deploy or
 //! rollback of one service. The primary service then follows from a mix of settings, which nobody has chosen.
 
-use super::{Specs, keep_primary, standing_specs};
-use crate::apps::effect::{self, starts_release};
+use super::{Specs, standing_specs};
+use crate::apps::effect::{DeployRequest, is_released};
 use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::app::{CompiledApp, host_labels, primary_service};
 use atoll_model::{OrgName, ServiceName, ServiceSpec};
 
-/// The app that a deploy stores: with its other services if it is `only` of one, and with control's choice of primary.
-pub(in crate::apps) fn deployed_app(
-    change: &Change<'_>,
-    org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
-) -> CompiledApp {
-    let merged = only.map_or_else(|| Ok(app.clone()), |name| effect::only(change, org, app, name));
-    // The deploy itself reports a rejection.
-    merged.and_then(|merged| keep_primary(change, org, merged)).unwrap_or_else(|_| app.clone())
-}
-
 /// Describes a state on a deploy's way in which a host name leads elsewhere than the manifest says.
-pub(crate) fn of_deploy(
+pub(in crate::apps) fn of_deploy(
     change: &Change<'_>,
     org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
+    request: DeployRequest<'_>,
 ) -> Option<String> {
+    let (app, only, deployed) = (request.manifest, request.only, &request.deployed.services);
     let standing = standing_specs(change, org, &app.app);
     let present = primary_service(&standing);
-    let deployed = deployed_app(change, org, app, only).services;
-    if let Some(name) = only.filter(|_| present.is_some()) {
-        let (wanted, primary) = (deployed_app(change, org, app, None).services, primary_service(&deployed));
-        let is_chosen = [present, primary_service(&wanted)].contains(&primary);
-        if let Some(what) = two_primaries(&deployed).or_else(|| (!is_chosen).then(|| describe(primary))) {
+    if let Some(name) = only.filter(|_| present.is_some() || !request.is_intermediate) {
+        let wanted = super::keep_primary(change, org, app.clone()).unwrap_or_else(|_| app.clone());
+        let primary = primary_service(deployed);
+        let is_chosen = [present, primary_service(&wanted.services)].contains(&primary);
+        if let Some(what) = two_primaries(deployed).or_else(|| (!is_chosen).then(|| describe(primary))) {
             return Some(format!("after a deploy of `{name}` alone, {what}. Deploy the whole app"));
         }
     }
     // The manifest's protections apply when a release starts, so each service must have its new name by then.
-    let labels = host_labels(&app.app, &deployed);
+    let labels = host_labels(&app.app, deployed);
     let detour = |specs: &Specs| {
         let primary = primary_service(specs);
-        let is_lost = present.is_some() && primary.is_none() && primary_service(&deployed).is_some();
+        let is_lost = present.is_some() && primary.is_none() && primary_service(deployed).is_some();
         let mut meanwhile = host_labels(&app.app, specs).into_iter();
         let is_renamed = meanwhile.any(|(name, label)| labels.get(&name).is_some_and(|next| *next != label));
         two_primaries(specs).or_else(|| (is_lost || is_renamed).then(|| describe(primary)))
     };
     // Releases are promoted or aborted in any order: try all held back, each one alone, and all but each one.
-    let held = held_back(change, org, app, (&standing, &deployed), only);
+    let held = held_back(change, org, app, (&standing, deployed), only);
     let with_held = |is_held: &dyn Fn(&ServiceName) -> bool| {
         let mut specs = deployed.clone();
         specs.extend(held.clone().into_iter().filter(|(name, _)| is_held(name)));
@@ -76,34 +64,23 @@ fn held_back(
     let held = |service: Service| {
         let name = &service.cluster.service;
         let (present, next) = (standing.get(name)?, deployed.get(name)?);
-        let is_released = only.is_none_or(|only| only == name)
-            && !present.runs_like(next)
-            && starts_release(&service, next);
-        (is_released && flags(present) != flags(next)).then(|| (name.clone(), present.clone()))
+        let is_held = only.is_none_or(|only| only == name) && is_released(&service, present, next);
+        (is_held && flags(present) != flags(next)).then(|| (name.clone(), present.clone()))
     };
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(held).collect()
 }
 
-/// Describes what the rollback of one service does to the address. `app` has the services afterwards.
-///
-/// # Errors
-/// If the app has other services, and the address passes to one of them or is lost.
+/// Describes what the rollback of one service does to the address, if anything. `app` has the services afterwards.
 pub(in crate::apps) fn of_rollback(
     change: &Change<'_>,
     org: &OrgName,
     app: &CompiledApp,
     name: &ServiceName,
-) -> Result<Option<String>, String> {
+) -> Option<String> {
     let (standing, next) = (standing_specs(change, org, &app.app), primary_service(&app.services));
-    let present = primary_service(&standing);
-    if present == next {
-        return Ok(None);
-    }
-    let what = format!("with that revision of `{name}`, {}", describe(next));
-    match present.is_none() || next == Some(name) || app.services.len() == 1 {
-        true => Ok(Some(what)),
-        false => Err(format!("{what}. Roll the whole app back with `atoll rollback {}`", app.app)),
-    }
+    let what = two_primaries(&app.services)
+        .or_else(|| (primary_service(&standing) != next).then(|| describe(next)))?;
+    Some(format!("with that revision of `{name}`, {what}"))
 }
 
 fn two_primaries(specs: &Specs) -> Option<String> {

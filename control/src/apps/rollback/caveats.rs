@@ -1,11 +1,12 @@
 //! Finds what a rollback can't bring back: code that was never uploaded, values of secrets, and migrated data.
 
 use super::RollbackPlan;
-use crate::apps::host_names::{detours, is_manifest_2};
+use crate::apps::effect::DeployRequest;
+use crate::apps::host_names::{detours, is_manifest_2, protections};
 use crate::apps::records::target_of;
 use crate::apps::rejection::DeployRejection;
 use crate::apps::variables;
-use crate::apps::{exposures, public_ports, rule_warnings};
+use crate::apps::{exposures, interruptions, public_ports, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret, Service};
@@ -43,6 +44,17 @@ pub(super) fn check(
                 Vec::from_iter(changed.into_iter().map(variable_of_secret)).join(", ")
             ));
         }
+        let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
+        if target
+            .is_some_and(|target| !target.spec.allow.is_empty() && target.spec.allow != revision.spec.allow)
+        {
+            warnings.push(match revision.spec.allow.is_empty() {
+                true => format!(
+                    "{name} loses its `[[allow]]` rules, so every service of the app can call it again"
+                ),
+                false => format!("{name} gets the `[[allow]]` rules of revision {} back", revision.number),
+            });
+        }
         let has_migrated = |other: &Revision| {
             !other.reverted && !other.spec.release_command.is_empty() && !other.spec.runs_like(&revision.spec)
         };
@@ -64,13 +76,22 @@ pub(super) fn check(
         let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();
         warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}{scope}` changes it"));
     }
+    warnings.extend(closed_ports(change, org, &plan.app));
     let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
     warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
     // A rollback starts no release, whatever the revisions' strategy.
     let mut rolling = plan.app.clone();
     rolling.services.values_mut().for_each(|spec| spec.release = ReleaseSpec::default());
     warnings.extend(rule_warnings::of_deploy(change, org, &rolling, only));
-    warnings.extend(check_exposure(change, &rolling, org, only.and_then(|name| plan.revisions.get(name)))?);
+    warnings.extend(match only.and_then(|name| plan.revisions.get(name)) {
+        Some(revision) => check_alone(change, org, &plan.app, revision)?,
+        None if is_manifest_2(&rolling.services) => exposures::of_rollback(change, org, &rolling),
+        None => {
+            let mut found = exposures::of_deploy(change, org, DeployRequest::whole(&rolling));
+            found.extend(interruptions::kept_predecessor(change, org, &plan.app, None));
+            found
+        }
+    });
     let app = &plan.app.app;
     let stored = change.get::<App>(AppKey(org, app));
     let alone = stored.as_ref().zip(only.and_then(|name| plan.revisions.get(name)));
@@ -83,24 +104,18 @@ pub(super) fn check(
     Ok(warnings)
 }
 
-/// Refuses to put a revision that was never public behind the routes, which a rollback of it `alone` leaves. Such a
-/// rollback must not give the app's address away either.
+/// Refuses to put a revision that was never public behind the routes, which a rollback of it alone leaves. Such a
+/// rollback must not move the app's address either, or make the service public.
 ///
 /// COMPAT(3a0bc0ae): `manifest = 1` only gets warnings.
-fn check_exposure(
+fn check_alone(
     change: &Change<'_>,
-    app: &CompiledApp,
     org: &OrgName,
-    alone: Option<&Revision>,
+    app: &CompiledApp,
+    revision: &Revision,
 ) -> Result<Vec<String>, DeployRejection> {
-    let Some(revision) = alone else {
-        return Ok(match is_manifest_2(&app.services) {
-            true => exposures::of_rollback(change, org, app),
-            false => exposures::of_deploy(change, org, app, None),
-        });
-    };
     let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
-    let is_replaced = target.is_none_or(|target| !target.spec.runs_like(&revision.spec));
+    let is_replaced = target.as_ref().is_none_or(|target| !target.spec.runs_like(&revision.spec));
     let port = public_ports::never_public(change, revision, (&revision.spec, &app.hosts));
     let exposure = port.filter(|_| is_replaced).map(|port| {
         format!(
@@ -109,11 +124,67 @@ fn check_exposure(
             revision.number, app.app
         )
     });
-    let why = match (exposure, detours::of_rollback(change, org, app, &revision.cluster.service)) {
-        (Some(why), _) | (None, Err(why)) => why,
-        (None, Ok(notice)) => return Ok(Vec::from_iter(notice)),
+    let name = &revision.cluster.service;
+    let detour = detours::of_rollback(change, org, app, name);
+    // An app's only service has nobody to take the address from, or to give it to.
+    let (notice, detour) = if app.services.len() == 1 { (detour, None) } else { (None, detour) };
+    // The hosts that restricted it may have gone with its name, and only a rollback of the app restores them.
+    let opens = is_manifest_2(&app.services)
+        && revision.spec.public
+        && target.is_none_or(|target| !target.spec.public);
+    let opening = opens
+        .then(|| format!("that revision makes `{name}` public, without the `[[host]]` that it had then"));
+    let advise = |what| {
+        format!(
+            "{what}. Roll the whole app back with `atoll rollback {}`, or deploy that version's manifest",
+            app.app
+        )
     };
+    let refusal = exposure
+        .or_else(|| detour.or(opening).map(advise))
+        .or_else(|| interruptions::kept_predecessor(change, org, app, Some(name)));
+    let Some(why) = refusal else { return Ok(Vec::from_iter(notice)) };
     if is_manifest_2(&app.services) { Err(DeployRejection::NotRestorable(why)) } else { Ok(vec![why]) }
+}
+
+/// Refuses a rollback that moves a service away from its protections, in words for somebody who has named no manifest.
+pub(super) fn check_renamings(
+    change: &Change<'_>,
+    zone: &str,
+    org: &OrgName,
+    app: &CompiledApp,
+) -> Result<(), DeployRejection> {
+    let renamings = protections::left_behind(change, zone, org, app);
+    renamings.first().filter(|_| is_manifest_2(&app.services)).map_or(Ok(()), |renaming| {
+        let advice = renaming.advice();
+        Err(DeployRejection::NotRestorable(format!(
+            "deploy the earlier version's manifest instead, because {advice}"
+        )))
+    })
+}
+
+/// Explains the rejection of a rollback that leaves the app's hosts as they are, if those no longer fit its services.
+pub(super) fn explain(plan: &RollbackPlan, rejection: DeployRejection) -> DeployRejection {
+    let is_alone = plan.checkpoint.is_none() && is_manifest_2(&plan.app.services);
+    let DeployRejection::Invalid(faults) = &rejection else { return rejection };
+    match faults.iter().find(|fault| is_alone && fault.field.starts_with("hosts")) {
+        Some(fault) => DeployRejection::NotRestorable(format!(
+            "the app's `[[host]]` does not fit that revision ({}). Roll the whole app back with `atoll rollback {}`",
+            fault.message, plan.app.app
+        )),
+        None => rejection,
+    }
+}
+
+/// Names the ports of the edges that are open now, and not after the rollback to `app`.
+fn closed_ports(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> BTreeSet<String> {
+    let services = change.list::<Service>(&format!("{org}/{}/", app.app));
+    let open =
+        services.iter().filter_map(|service| target_of(change, service)).flat_map(|it| it.spec.listeners);
+    let restored = Vec::from_iter(app.services.values().flat_map(|spec| &spec.listeners));
+    open.filter(|one| restored.iter().all(|other| (other.port, other.udp) != (one.port, one.udp)))
+        .map(|one| format!("{} port {} of the edges closes", if one.udp { "UDP" } else { "TCP" }, one.port))
+        .collect()
 }
 
 fn runs_in_folder(spec: &ServiceSpec) -> bool {
