@@ -72,18 +72,27 @@ pub(super) async fn wait_to_the_end(
     let mut response = wait(api, &id, app).await?;
     let last: DeployStatus = decode(&response)?;
     let outcome = watch::conclude(api, &last, app).await;
+    let (started_ms, shortfalls) = (last.started_ms, shortfalls(&last, &accepted.unchanged, &shown));
+    let lines = match outcome {
+        Ok(()) => super::warnings::after_deploy(api, app, started_ms).await,
+        Err(_) => Vec::new(),
+    };
     if global.output == Format::Json {
-        if let Some(fields) = response.as_object_mut().filter(|_| !accepted.warnings.is_empty()) {
-            fields.insert("warnings".to_owned(), [&accepted.warnings[..], &last.warnings].concat().into());
+        let of_status = lines.iter().filter_map(|line| line.strip_prefix("warning: "));
+        let mut warnings = [&accepted.warnings[..], &last.warnings].concat();
+        warnings.extend(
+            of_status.map(str::to_owned).chain(shortfalls.iter().filter(|_| outcome.is_ok()).cloned()),
+        );
+        if let Some(fields) = response.as_object_mut().filter(|_| !warnings.is_empty()) {
+            fields.insert("warnings".to_owned(), warnings.into());
         }
         out::json(&response);
     }
-    super::retained_data::note_since(api, app, last.started_ms, outcome.is_ok()).await;
+    super::retained_data::note_since(api, app, started_ms, outcome.is_ok()).await;
     outcome?;
     check_not_aborted(&accepted, &last, &shown)?;
-    let started_ms = last.started_ms;
-    super::warnings::note_after_deploy(api, app, started_ms).await;
-    note_warnings(&shortfalls(&last, &accepted.unchanged, &shown));
+    lines.iter().for_each(|line| out::note(line));
+    note_warnings(&shortfalls);
     let services = super::external::note_endpoints(api, app, started_ms).await;
     // A restart or a change of scale has nothing to do with external services.
     let is_deployed = |service: &str| done == "deployed" && accepted.revisions.contains_key(service);

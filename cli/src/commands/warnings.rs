@@ -25,10 +25,14 @@ const KILL_SHOWN_MS: u64 = 24 * 3_600_000;
 
 /// Prints the warnings after a deploy that began at `since_ms`.
 pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
+    after_deploy(api, app, since_ms).await.iter().for_each(|line| out::note(line));
+}
+
+/// The lines that [`note_after_deploy`] prints.
+pub(super) async fn after_deploy(api: &Api, app: &str, since_ms: u64) -> Vec<String> {
     // The deploy has ended, whatever becomes of this.
-    if let Ok(status) = api.get_as(&format!("/v1/status/{}", encode(app))).await {
-        of_status(&status, since_ms, unix_ms()).iter().for_each(|line| out::note(line));
-    }
+    let status = api.get_as(&format!("/v1/status/{}", encode(app))).await;
+    status.map(|status| of_status(&status, since_ms, unix_ms())).unwrap_or_default()
 }
 
 /// Prints the warnings of a deploy that has ended.
