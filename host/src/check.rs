@@ -69,7 +69,9 @@ pub(crate) enum CheckError {
     )]
     InContainer(u16),
     /// The program has not bound its UDP port.
-    #[error("nothing receives IPv4 datagrams on UDP port {0} yet: bind it to 0.0.0.0 or 127.0.0.1")]
+    #[error(
+        "nothing receives IPv4 datagrams on UDP port {0} yet: bind it to 0.0.0.0 or 127.0.0.1, without a peer or a device"
+    )]
     Unbound(u16),
     /// The kernel completes handshakes, but the program does not take the connections.
     #[error("port {0} is open, but the program has not accepted a connection yet")]

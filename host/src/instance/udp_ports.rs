@@ -20,7 +20,8 @@ impl UdpPorts {
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         self.unbound.iter().map(|port| {
             format!(
-                "`[[udp]]` leads to its port {port}, where nothing receives IPv4 datagrams: bind it to 0.0.0.0 or 127.0.0.1"
+                "`[[udp]]` leads to its port {port}, where nothing receives IPv4 datagrams: bind it to 0.0.0.0 or \
+                 127.0.0.1, without a peer or a device"
             )
         })
     }
@@ -38,8 +39,17 @@ impl Instance {
 
     pub(super) async fn review_udp_ports(&mut self) {
         let mut unbound = self.udp_targets();
-        let target = self.program.target.as_ref();
-        unbound.retain(|port| target.is_some_and(|it| it.at_named_port(*port).check_udp_binding().is_err()));
+        let target = self.program.target.clone().filter(|_| !unbound.is_empty());
+        let unbound = match target {
+            Some(target) => {
+                let review = tokio::task::spawn_blocking(move || {
+                    unbound.retain(|port| target.at_named_port(*port).check_udp_binding().is_err());
+                    unbound
+                });
+                review.await.unwrap_or_default()
+            }
+            None => Vec::new(),
+        };
         let has_changed = unbound != self.program.udp_ports.unbound;
         self.program.udp_ports = UdpPorts { unbound, next_review: Some(Instant::now() + REVIEW_INTERVAL) };
         if has_changed {

@@ -1,10 +1,14 @@
 //! Reads a namespace's listening sockets from `/proc`, where no handshake can tell.
 
-use super::{NetworkNamespace, SocketKind, socket_diag};
-use std::net::{IpAddr, Ipv4Addr};
+use super::socket_diag::{self, UdpOptions};
+use super::{NetworkNamespace, SocketKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const TCP_LISTEN: &str = "0A";
+/// The state of a UDP socket without a peer. A connected one receives only that peer's datagrams.
+const UDP_UNCONNECTED: &str = "07";
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const WILDCARDS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
 
 /// The addresses at which a UDP port receives the mesh's datagrams. Those use IPv4, and go to the instance's address or
 /// to 127.0.0.1.
@@ -19,16 +23,16 @@ pub enum PortBinding {
 }
 
 impl PortBinding {
-    /// The binding of a port in the text of `/proc/net/udp` and `udp6`. A socket on `[::]` counts as dual-stack.
+    /// The binding of a port in the text of `/proc/net/udp` and `udp6`, which does not show the sockets' options.
     #[must_use]
     pub fn in_table(table: &str, own: Ipv4Addr, port: u16) -> Self {
-        Self::of(&local_addresses(table, port, None), Some(own), || true)
+        Self::of(&local_addresses(table, port, UDP_UNCONNECTED), Some(own), |_| true)
     }
 
-    fn of(addresses: &[IpAddr], own: Option<Ipv4Addr>, is_dual_stack: impl FnOnce() -> bool) -> Self {
-        let is_open = own.into_iter().chain([Ipv4Addr::UNSPECIFIED]).any(|ip| addresses.contains(&ip.into()))
-            || (addresses.iter().any(IpAddr::is_unspecified) && is_dual_stack());
-        match is_open {
+    /// `receives` says whether the options of a wildcard socket let the mesh's datagrams in.
+    fn of(addresses: &[IpAddr], own: Option<Ipv4Addr>, receives: impl Fn(IpAddr) -> bool) -> Self {
+        let mut wildcards = WILDCARDS.into_iter().filter(|wildcard| addresses.contains(wildcard));
+        match own.is_some_and(|own| addresses.contains(&own.into())) || wildcards.any(receives) {
             true => Self::Open,
             false if addresses.contains(&LOOPBACK) => Self::Loopback,
             false => Self::Unbound,
@@ -40,26 +44,31 @@ impl NetworkNamespace {
     /// The binding of a UDP port. `own` is the instance's address, if it has a network identity.
     #[must_use]
     pub fn udp_binding(&self, own: Option<Ipv4Addr>, port: u16) -> PortBinding {
-        PortBinding::of(&local_addresses(&self.table("udp"), port, None), own, || self.is_dual_stack(port))
+        self.binding_among(&local_addresses(&self.table("udp"), port, UDP_UNCONNECTED), own, port)
     }
 
     /// Whether the binding is [`PortBinding::Loopback`]. Each new flow asks, so this avoids `sock_diag` where it can.
     pub(super) fn is_udp_loopback_only(&self, own: Ipv4Addr, port: u16) -> bool {
-        let addresses = local_addresses(&self.table("udp"), port, None);
+        let addresses = local_addresses(&self.table("udp"), port, UDP_UNCONNECTED);
         addresses.contains(&LOOPBACK)
-            && PortBinding::of(&addresses, Some(own), || self.is_dual_stack(port)) == PortBinding::Loopback
+            && self.binding_among(&addresses, Some(own), port) == PortBinding::Loopback
+    }
+
+    fn binding_among(&self, addresses: &[IpAddr], own: Option<Ipv4Addr>, port: u16) -> PortBinding {
+        // Datagrams for the instance's own address arrive at `eth0`.
+        let excludes = |it: &UdpOptions| it.is_ipv6_only || (it.is_loopback_only && own.is_some());
+        PortBinding::of(addresses, own, |wildcard| {
+            let socket = self.socket_of(SocketKind::Diag).ok();
+            let sockets = socket.and_then(|socket| socket_diag::udp_options(&socket, wildcard, port));
+            // Without an answer, the kernel's defaults hold.
+            sockets.is_none_or(|sockets| sockets.is_empty() || !sockets.iter().all(excludes))
+        })
     }
 
     /// Whether a socket listens at a TCP port, on any address.
     #[must_use]
     pub fn has_tcp_listener(&self, port: u16) -> bool {
-        !local_addresses(&self.table("tcp"), port, Some(TCP_LISTEN)).is_empty()
-    }
-
-    /// Whether a UDP socket on `[::]` receives IPv4 too. That is the kernel's default, so it holds in doubt.
-    fn is_dual_stack(&self, port: u16) -> bool {
-        let socket = self.socket_of(SocketKind::Diag).ok();
-        socket.and_then(|socket| socket_diag::is_udp_ipv6_only(&socket, port)) != Some(true)
+        !local_addresses(&self.table("tcp"), port, TCP_LISTEN).is_empty()
     }
 
     fn table(&self, protocol: &str) -> String {
@@ -68,12 +77,12 @@ impl NetworkNamespace {
     }
 }
 
-fn local_addresses(table: &str, port: u16, state: Option<&str>) -> Vec<IpAddr> {
+fn local_addresses(table: &str, port: u16, state: &str) -> Vec<IpAddr> {
     let port = format!(":{port:04X}");
     let address_of = |line: &str| {
         let mut fields = line.split_whitespace();
         let address = parse_address(fields.nth(1)?.strip_suffix(&port)?)?;
-        (state.is_none() || fields.nth(1) == state).then_some(address)
+        (fields.nth(1)? == state).then_some(address)
     };
     table.lines().filter_map(address_of).collect()
 }
@@ -99,7 +108,8 @@ mod tests {
         let line = |address: &str| format!("0: {address}:0035 00000000:0000 07\n");
         let unreachable = ["00000000000000000000000001000000", "0200007F", "010012C6", "0200", "é200007F"]
             .map(line)
-            .concat();
+            .concat()
+            + "0: 050012C6:0035 060012C6:0035 01\n";
         for (address, expected) in [
             ("", PortBinding::Unbound),
             ("0100007F", PortBinding::Loopback),

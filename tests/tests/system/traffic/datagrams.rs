@@ -209,7 +209,7 @@ protocol = "udp"
     wait_until("its successor answers", SOON, || ask(&client, "start").is_some_and(|start| start != first));
 }
 
-/// An echo server for `[[udp]]` at `listen`, whose port is 5000. It has a UDP socket at each address, in Python's notation.
+/// An echo server for `[[udp]]` at `listen`, whose port is 5000. It has a UDP socket for each tuple of arguments to `bind`.
 fn echo_manifest(listen: u16, protocol: &str, addresses: &str) -> String {
     format!(
         r#"manifest = 2
@@ -218,10 +218,13 @@ regions.cdg.min = 1
 udp = [{{ listen = {listen}, to = "main" }}]
 [service.main]
 run = ["python3", "-c", """import select, socket
-def bind(host, port):
+def bind(host, port, device=b'', peer=None):
     server = socket.socket(socket.AF_INET6 if ':' in host else socket.AF_INET, socket.SOCK_DGRAM)
     if ':' in host: server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    if device: server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device)
     server.bind((host, port))
+    if peer: server.connect(peer)
     return server
 servers, stream = [bind(*address) for address in [{addresses}]], socket.create_server(('', 5000))
 while server := select.select(servers, [], [])[0][0]: server.sendto(*server.recvfrom(99))"""]
@@ -238,7 +241,9 @@ fn a_revision_that_never_binds_its_port_does_not_replace_one_that_serves() {
     let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
     let manifest = |addresses| platform.manifest("echo", &echo_manifest(port, "udp", addresses));
     platform.deploy(&manifest("('::', 5000), ('127.0.0.1', 5000)"));
-    let unreachable = manifest("('', 5001), ('::', 5000), ('127.0.0.2', 5000)");
+    let unreachable = manifest(
+        "('', 5001), ('::', 5000), ('127.0.0.2', 5000), ('', 5000, b'lo'), ('', 5000, b'', ('127.0.0.1', 9))",
+    );
     let failed = platform.atoll().run_in(&unreachable, &["deploy"]).expect_code(3);
     assert!(failed.stderr.contains("nothing receives IPv4 datagrams on UDP port 5000"), "{}", failed.stderr);
     let client = client((Ipv4Addr::LOCALHOST, port).into());
@@ -256,8 +261,10 @@ fn a_deploy_warns_of_an_unchecked_udp_port_that_gets_no_datagrams() {
     ] {
         let text = format!("{}network_identity = {has_identity}", echo_manifest(port, protocol, addresses));
         let folder = platform.manifest("echo", &text);
-        let deployed = platform.atoll().run_in(&folder, &["deploy"]).expect_code(0);
-        assert_eq!(deployed.stderr.contains("`[[udp]]` leads to its port 5000"), is_warned, "{deployed:?}");
+        let deployed = platform.atoll().run_in(&folder, &["deploy", "-o", "json"]).expect_code(0);
+        for output in [&deployed.stdout, &deployed.stderr] {
+            assert_eq!(output.contains("`[[udp]]` leads to its port 5000"), is_warned, "{deployed:?}");
+        }
     }
 }
 
@@ -265,8 +272,7 @@ fn a_deploy_warns_of_an_unchecked_udp_port_that_gets_no_datagrams() {
 fn a_socket_that_is_bound_to_eth0_answers() {
     require!("basics", "root", "namespaces");
     let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
-    let to_device = "server.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b'eth0'); server.bind(";
-    let text = echo_manifest(port, "udp", "('', 5000)").replace("server.bind(", to_device);
+    let text = echo_manifest(port, "udp", "('', 5000, b'eth0')");
     platform.deploy(&platform.manifest("echo", &text));
     let client = client((Ipv4Addr::LOCALHOST, port).into());
     assert_eq!(wait_for("the program answers", SOON, || ask(&client, "ping")), "ping");
