@@ -8,7 +8,7 @@ use atoll_model::app::CompiledApp;
 use atoll_model::{ClusterName, Kind, OrgName, Protocol, ServiceName, ServiceSpec};
 use atoll_wire::record;
 
-/// What a deploy asks for, and what it would store.
+/// A deploy request: its manifest, its scope, and the resulting app.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DeployRequest<'a> {
     pub manifest: &'a CompiledApp,

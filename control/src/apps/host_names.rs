@@ -209,7 +209,7 @@ pub(crate) fn warnings(
     plan: &[PlannedChange],
 ) -> Vec<String> {
     let moves = protections::left_behind(change, zone, org, app);
-    moves.iter().map(protections::Renaming::advice).chain(changes::warnings(plan)).collect()
+    moves.iter().map(protections::HostNameChange::advice).chain(changes::warnings(plan)).collect()
 }
 
 /// Whether a deploy is the first with `manifest = 2` of an app that ran before.

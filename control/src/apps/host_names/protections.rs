@@ -76,13 +76,13 @@ pub(in crate::apps) fn outrun(
 
 /// A service's move away from a name with protections.
 #[derive(Debug)]
-pub(in crate::apps) struct Renaming {
+pub(in crate::apps) struct HostNameChange {
     service: ServiceName,
     old: String,
     new: String,
 }
 
-impl Renaming {
+impl HostNameChange {
     /// The move, and the change of the manifest that makes it safe.
     pub(in crate::apps) fn advice(&self) -> String {
         let Self { service, old, new } = self;
@@ -99,7 +99,7 @@ pub(in crate::apps) fn left_behind(
     zone: &str,
     org: &OrgName,
     app: &CompiledApp,
-) -> Vec<Renaming> {
+) -> Vec<HostNameChange> {
     let before = domain_of(&app.app, &standing_specs(change, org, &app.app), zone);
     let standing = routes::hosts_of(change, org, &app.app).routing;
     let moves = domain_of(&app.app, &app.services, zone).into_iter().filter_map(|(service, new)| {
@@ -108,7 +108,11 @@ pub(in crate::apps) fn left_behind(
         let is_covered = |host: &HostSpec| {
             names(host, &new) || (host.domains.is_empty() && is_protected(host) && !standing.contains(host))
         };
-        (had_rules && !app.hosts.iter().any(is_covered)).then(|| Renaming { service, old: old.clone(), new })
+        (had_rules && !app.hosts.iter().any(is_covered)).then(|| HostNameChange {
+            service,
+            old: old.clone(),
+            new,
+        })
     });
     moves.collect()
 }
