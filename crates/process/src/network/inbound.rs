@@ -1,6 +1,6 @@
 //! Reaches a program that has a network identity as another machine would: at its own address, and from the caller's.
 
-use super::{NetworkNamespace, SocketKind};
+use super::{NetworkNamespace, PortBinding, SocketKind};
 use socket2::SockRef;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -50,7 +50,7 @@ impl InboundRoute {
         let socket = UdpSocket::from_std(socket.into())?;
         let own = SocketAddr::from((self.destination, fallback.port()));
         let is_loopback_only = fallback.ip() == Ipv4Addr::LOCALHOST
-            && network.is_udp_loopback_only(self.destination, fallback.port());
+            && network.udp_binding(Some(self.destination), fallback.port()) == PortBinding::Loopback;
         socket.connect(if is_loopback_only { fallback } else { own }).await?;
         Ok(socket)
     }

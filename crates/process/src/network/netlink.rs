@@ -15,6 +15,9 @@ pub(super) const IPV4: u8 = 2;
 pub(super) const IPV6: u8 = 10;
 const NESTED: u16 = 0x8000;
 const ERROR: u16 = 2;
+const DONE: u16 = 3;
+/// `NLM_F_REQUEST | NLM_F_DUMP`.
+const DUMP: u16 = 0x301;
 
 pub(super) fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADER_BYTES + body.len()).unwrap_or(u32::MAX);
@@ -69,13 +72,33 @@ pub(super) fn request(socket: &OwnedFd, bytes: &[u8], mut count: usize) -> io::R
     while count > 0 {
         let (length, _) = recv(socket, &mut buffer, RecvFlags::empty())?;
         for (_, body) in messages(&buffer[..length]).filter(|(kind, _)| *kind == ERROR) {
-            match body.first_chunk().copied().map(i32::from_ne_bytes) {
-                Some(0) => count = count.saturating_sub(1),
-                code => return Err(io::Error::from_raw_os_error(-code.unwrap_or(-1))),
-            }
+            status(body)?;
+            count = count.saturating_sub(1);
         }
     }
     Ok(())
+}
+
+/// Requests a list, and passes the body of each entry to `visit`. The kernel queues a batch when the last one is read.
+pub(super) fn dump(socket: &OwnedFd, kind: u16, body: &[u8], mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    send(socket, &message(kind, DUMP, body), SendFlags::empty())?;
+    let mut buffer = [0; 8192];
+    loop {
+        let (length, _) = recv(socket, &mut buffer, RecvFlags::empty())?;
+        for (kind, body) in messages(&buffer[..length]) {
+            match kind {
+                DONE | ERROR => return status(body),
+                _ => visit(body),
+            }
+        }
+    }
+}
+
+fn status(body: &[u8]) -> io::Result<()> {
+    match body.first_chunk().copied().map(i32::from_ne_bytes) {
+        Some(0) => Ok(()),
+        code => Err(io::Error::from_raw_os_error(-code.unwrap_or(-1))),
+    }
 }
 
 #[cfg(test)]

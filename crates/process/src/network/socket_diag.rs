@@ -1,13 +1,12 @@
-//! Asks the kernel's `sock_diag` for the socket options that `/proc` does not show.
+//! Asks the kernel's `sock_diag` for the UDP sockets at a port. Unlike `/proc`, it shows their options, and leaves out
+//! the sockets of flows, which can be thousands.
 
-use super::netlink::{IPV4, IPV6, attributes, message, messages};
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use super::netlink::{IPV4, IPV6, attributes, dump};
+use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-/// `NLM_F_REQUEST | NLM_F_DUMP`.
-const DUMP: u16 = 0x301;
 const IPPROTO_UDP: u8 = 17;
 /// The mask for `TCP_CLOSE`, which is the state of a UDP socket without a peer.
 const UNCONNECTED: u32 = 1 << 7;
@@ -21,36 +20,45 @@ const DEVICE_OFFSET: usize = 40;
 /// The index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
-/// The options of a UDP socket that limit what it receives.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct UdpOptions {
+/// A UDP socket without a peer, and the options that limit what it receives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct UdpListener {
+    pub address: IpAddr,
     /// Whether it has `IPV6_V6ONLY`.
     pub is_ipv6_only: bool,
     /// Whether `SO_BINDTODEVICE` ties it to `lo`.
     pub is_loopback_only: bool,
 }
 
-/// The options of the unconnected UDP sockets at an address; empty if the kernel lacks `udp_diag`. The first batch of
-/// replies is enough: only workers that share a port have more sockets.
-pub(super) fn udp_options(socket: &OwnedFd, address: IpAddr, port: u16) -> Option<Vec<UdpOptions>> {
-    let (family, octets) = match address {
-        IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
-        IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
-    };
-    let header = [[family, IPPROTO_UDP, 0, 0], UNCONNECTED.to_ne_bytes()].concat();
-    let request = [&header[..], &port.to_be_bytes(), &[0; ID_BYTES - 2]].concat();
-    send(socket, &message(SOCK_DIAG_BY_FAMILY, DUMP, &request), SendFlags::empty()).ok()?;
-    let mut buffer = [0; 8192];
-    let (length, _) = recv(socket, &mut buffer, RecvFlags::empty()).ok()?;
-    let options = |body: &[u8]| {
-        let (reply, rest) = body.split_at_checked(REPLY_BYTES)?;
-        reply[ADDRESS_OFFSET..].starts_with(&octets).then(|| UdpOptions {
-            is_ipv6_only: attributes(rest).any(|(kind, value)| kind == INET_DIAG_SKV6ONLY && value == [1]),
+impl UdpListener {
+    /// A socket with the kernel's default options.
+    pub(super) const fn at(address: IpAddr) -> Self {
+        Self { address, is_ipv6_only: false, is_loopback_only: false }
+    }
+
+    fn parse(body: &[u8]) -> Option<Self> {
+        let (reply, options) = body.split_at_checked(REPLY_BYTES)?;
+        let address = match reply[0] {
+            IPV4 => IpAddr::from(*reply[ADDRESS_OFFSET..].first_chunk::<4>()?),
+            _ => IpAddr::from(*reply[ADDRESS_OFFSET..].first_chunk::<16>()?).to_canonical(),
+        };
+        Some(Self {
+            address,
+            is_ipv6_only: attributes(options).any(|(kind, value)| kind == INET_DIAG_SKV6ONLY && value == [1]),
             is_loopback_only: reply[DEVICE_OFFSET..].starts_with(&LOOPBACK_INDEX.to_ne_bytes()),
         })
-    };
-    let replies = messages(&buffer[..length]).filter(|(kind, _)| *kind == SOCK_DIAG_BY_FAMILY);
-    Some(replies.filter_map(|(_, body)| options(body)).collect())
+    }
+}
+
+/// Fails if the kernel lacks `udp_diag`.
+pub(super) fn udp_listeners(socket: &OwnedFd, port: u16) -> io::Result<Vec<UdpListener>> {
+    let mut listeners = Vec::new();
+    for family in [IPV4, IPV6] {
+        let header = [[family, IPPROTO_UDP, 0, 0], UNCONNECTED.to_ne_bytes()].concat();
+        let request = [&header[..], &port.to_be_bytes(), &[0; ID_BYTES - 2]].concat();
+        dump(socket, SOCK_DIAG_BY_FAMILY, &request, |body| listeners.extend(UdpListener::parse(body)))?;
+    }
+    Ok(listeners)
 }
 
 #[cfg(test)]
@@ -60,12 +68,23 @@ mod tests {
     use socket2::{Domain, Socket, Type};
     use std::net::SocketAddr;
 
+    fn port_of(socket: &Socket) -> u16 {
+        socket.local_addr().unwrap().as_socket().unwrap().port()
+    }
+
+    /// Other processes may have the same port at other addresses.
+    fn listeners_at(address: IpAddr, port: u16) -> Vec<UdpListener> {
+        let listeners = udp_listeners(&SocketKind::Diag.make().unwrap(), port).unwrap();
+        listeners.into_iter().filter(|listener| listener.address == address).collect()
+    }
+
     #[test]
     fn the_kernel_reports_the_options_of_a_socket() {
         for (address, is_ipv6_only, is_loopback_only) in [
             ("[::]:0", true, false),
             ("[::]:0", false, false),
             ("[::]:0", false, true),
+            ("[::ffff:127.0.0.1]:0", false, false),
             ("0.0.0.0:0", false, false),
             ("0.0.0.0:0", false, true),
         ] {
@@ -76,9 +95,29 @@ mod tests {
             }
             socket.bind_device(is_loopback_only.then_some(b"lo")).unwrap();
             socket.bind(&address.into()).unwrap();
-            let port = socket.local_addr().unwrap().as_socket().unwrap().port();
-            let options = udp_options(&SocketKind::Diag.make().unwrap(), address.ip(), port);
-            assert_eq!(options.unwrap(), [UdpOptions { is_ipv6_only, is_loopback_only }], "{address}");
+            let expected =
+                UdpListener { address: address.ip().to_canonical(), is_ipv6_only, is_loopback_only };
+            assert_eq!(listeners_at(expected.address, port_of(&socket)), [expected]);
         }
+    }
+
+    #[test]
+    fn every_batch_is_read_and_connected_sockets_are_left_out() {
+        let mut address: SocketAddr = "127.0.0.9:0".parse().unwrap();
+        let sockets = Vec::from_iter((0..300).map(|_| {
+            let socket = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
+            socket.set_reuse_port(true).unwrap();
+            socket.bind(&address.into()).unwrap();
+            address.set_port(port_of(&socket));
+            socket
+        }));
+        sockets[..100].iter().for_each(|socket| socket.connect(&address.into()).unwrap());
+        assert_eq!(listeners_at(address.ip(), address.port()).len(), 200);
+    }
+
+    #[test]
+    fn a_protocol_without_a_module_is_an_error() {
+        let request = [&[IPV4, 253, 0, 0][..], &[0; 4 + ID_BYTES]].concat();
+        assert!(dump(&SocketKind::Diag.make().unwrap(), SOCK_DIAG_BY_FAMILY, &request, |_| {}).is_err());
     }
 }

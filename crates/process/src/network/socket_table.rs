@@ -1,14 +1,13 @@
-//! Reads a namespace's listening sockets from `/proc`, where no handshake can tell.
+//! Reads a namespace's listening sockets, where no handshake can tell.
 
-use super::socket_diag::{self, UdpOptions};
+use super::socket_diag::{self, UdpListener};
 use super::{NetworkNamespace, SocketKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 const TCP_LISTEN: &str = "0A";
 /// The state of a UDP socket without a peer. A connected one receives only that peer's datagrams.
 const UDP_UNCONNECTED: &str = "07";
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const WILDCARDS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
 
 /// The addresses at which a UDP port receives the mesh's datagrams. Those use IPv4, and go to the instance's address or
 /// to 127.0.0.1.
@@ -26,15 +25,19 @@ impl PortBinding {
     /// The binding of a port in the text of `/proc/net/udp` and `udp6`, which does not show the sockets' options.
     #[must_use]
     pub fn in_table(table: &str, own: Ipv4Addr, port: u16) -> Self {
-        Self::of(&local_addresses(table, port, UDP_UNCONNECTED), Some(own), |_| true)
+        Self::of(&listeners_in(table, port), Some(own))
     }
 
-    /// `receives` says whether the options of a wildcard socket let the mesh's datagrams in.
-    fn of(addresses: &[IpAddr], own: Option<Ipv4Addr>, receives: impl Fn(IpAddr) -> bool) -> Self {
-        let mut wildcards = WILDCARDS.into_iter().filter(|wildcard| addresses.contains(wildcard));
-        match own.is_some_and(|own| addresses.contains(&own.into())) || wildcards.any(receives) {
+    fn of(listeners: &[UdpListener], own: Option<Ipv4Addr>) -> Self {
+        let is_open = |listener: &UdpListener| {
+            let has_address =
+                listener.address.is_unspecified() || own.is_some_and(|own| listener.address == own);
+            // Datagrams for the instance's own address arrive at `eth0`.
+            has_address && !listener.is_ipv6_only && !(listener.is_loopback_only && own.is_some())
+        };
+        match listeners.iter().any(is_open) {
             true => Self::Open,
-            false if addresses.contains(&LOOPBACK) => Self::Loopback,
+            false if listeners.iter().any(|listener| listener.address == LOOPBACK) => Self::Loopback,
             false => Self::Unbound,
         }
     }
@@ -44,25 +47,9 @@ impl NetworkNamespace {
     /// The binding of a UDP port. `own` is the instance's address, if it has a network identity.
     #[must_use]
     pub fn udp_binding(&self, own: Option<Ipv4Addr>, port: u16) -> PortBinding {
-        self.binding_among(&local_addresses(&self.table("udp"), port, UDP_UNCONNECTED), own, port)
-    }
-
-    /// Whether the binding is [`PortBinding::Loopback`]. Each new flow asks, so this avoids `sock_diag` where it can.
-    pub(super) fn is_udp_loopback_only(&self, own: Ipv4Addr, port: u16) -> bool {
-        let addresses = local_addresses(&self.table("udp"), port, UDP_UNCONNECTED);
-        addresses.contains(&LOOPBACK)
-            && self.binding_among(&addresses, Some(own), port) == PortBinding::Loopback
-    }
-
-    fn binding_among(&self, addresses: &[IpAddr], own: Option<Ipv4Addr>, port: u16) -> PortBinding {
-        // Datagrams for the instance's own address arrive at `eth0`.
-        let excludes = |it: &UdpOptions| it.is_ipv6_only || (it.is_loopback_only && own.is_some());
-        PortBinding::of(addresses, own, |wildcard| {
-            let socket = self.socket_of(SocketKind::Diag).ok();
-            let sockets = socket.and_then(|socket| socket_diag::udp_options(&socket, wildcard, port));
-            // Without an answer, the kernel's defaults hold.
-            sockets.is_none_or(|sockets| sockets.is_empty() || !sockets.iter().all(excludes))
-        })
+        let listeners =
+            self.socket_of(SocketKind::Diag).and_then(|socket| socket_diag::udp_listeners(&socket, port));
+        PortBinding::of(&listeners.unwrap_or_else(|_| listeners_in(&self.table("udp"), port)), own)
     }
 
     /// Whether a socket listens at a TCP port, on any address.
@@ -75,6 +62,10 @@ impl NetworkNamespace {
         let read = |suffix| std::fs::read_to_string(format!("/proc/{}/net/{protocol}{suffix}", self.pid));
         read("").unwrap_or_default() + &read("6").unwrap_or_default()
     }
+}
+
+fn listeners_in(table: &str, port: u16) -> Vec<UdpListener> {
+    local_addresses(table, port, UDP_UNCONNECTED).into_iter().map(UdpListener::at).collect()
 }
 
 fn local_addresses(table: &str, port: u16, state: &str) -> Vec<IpAddr> {

@@ -127,17 +127,6 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
     let long = "y".repeat(60_000);
     assert!(ask(&client(at(0, syslog)), &long).is_some_and(|said| said.ends_with(&long)));
 
-    // Clients that come once don't keep others out. Ports repeat, so these 15,000 make about 11,600 flows.
-    for _ in 0..75 {
-        // No more at a time than the smallest buffer of a kernel holds.
-        for _ in 0..200 {
-            client(at(0, syslog)).send(b"x").unwrap();
-        }
-        wait_until("a flow finds room", SOON, || ask(&client(at(0, syslog)), "x").is_some());
-    }
-    let ended = platform.metric(&platform.node("cdg1", "edge"), "atoll_edge_flows_ended_early_total");
-    assert!(ended >= 1250.0, "{ended} flows ended to make room");
-
     if let Some(python) = python {
         let (ip, port) = (at(1, quic).ip().to_string(), quic.to_string());
         let asked = Command::new(python)
@@ -149,6 +138,27 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
         let said = String::from_utf8_lossy(&asked.stderr);
         assert_eq!(String::from_utf8_lossy(&asked.stdout), "whole\n", "{said}");
     }
+}
+
+#[test]
+fn clients_that_come_once_do_not_keep_others_out() {
+    require!("basics", "root", "namespaces");
+    let (platform, port) = (Platform::start(Options::regions(&["cdg"])), free_port());
+    let manifest = echo_manifest(port, "udp", "('127.0.0.1', 5000)")
+        .replace(r#""main" }"#, r#""main", flow.idle = "1h" }"#)
+        .replace("min = 1", "min = 2");
+    platform.deploy(&platform.manifest("echo", &manifest));
+    let address = (Ipv4Addr::LOCALHOST, port).into();
+    // Ports repeat, so these 15,000 clients make about 11,600 flows.
+    for _ in 0..75 {
+        // No more at a time than the smallest buffer of a kernel holds.
+        for _ in 0..200 {
+            client(address).send(b"x").unwrap();
+        }
+        wait_until("a flow finds room", SOON, || ask(&client(address), "x").is_some());
+    }
+    let ended = platform.metric(&platform.node("cdg1", "edge"), "atoll_edge_flows_ended_early_total");
+    assert!(ended >= 1250.0, "{ended} flows ended to make room");
 }
 
 #[test]
