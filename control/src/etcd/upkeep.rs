@@ -92,6 +92,11 @@ impl EtcdUpkeep {
     async fn keep_file(&self, mut reports: Vec<Report>) -> Duration {
         let own = &self.node.tunnels.own;
         let mut pause = LOOK_EVERY;
+        if reports.len() > 1
+            && let Err(error) = self.dissolve_former_cluster().await
+        {
+            tracing::warn!(%error, "the roster of etcd could not be emptied; trying again");
+        }
         if reports.iter().any(|(name, problem)| name != own && problem.is_none()) {
             let Err(error) = self.move_store().await else { return Duration::ZERO };
             let detail =
@@ -109,12 +114,34 @@ impl EtcdUpkeep {
         pause
     }
 
+    /// Publishes a roster without members. Control nodes that return after a restore could otherwise form a quorum of
+    /// the former cluster, and acknowledge changes that are discarded once the store has moved.
+    async fn dissolve_former_cluster(&self) -> Result<(), StoreError> {
+        if self.stored_roster().is_some_and(|roster| roster.members.is_empty()) {
+            return Ok(());
+        }
+        self.store_roster(EtcdCluster { generation: self.next_generation(), members: Vec::new() }).await
+    }
+
+    fn stored_roster(&self) -> Option<EtcdCluster> {
+        self.store.desired_body(Kind::ETCD_CLUSTER, "", RECORD_KEY)
+    }
+
+    async fn store_roster(&self, record: EtcdCluster) -> Result<(), StoreError> {
+        let stored = self.store.change(move |change| {
+            Ok::<_, StoreError>(change.desire(Kind::ETCD_CLUSTER, "", RECORD_KEY, &record))
+        });
+        stored.await.map(drop)
+    }
+
+    /// A restored store has the roster of the cluster that the next one replaces.
+    fn next_generation(&self) -> u64 {
+        unix_ms().max(self.stored_roster().map_or(0, |earlier| earlier.generation + 1))
+    }
+
     async fn move_store(&self) -> Result<(), StoreError> {
-        // A restored store has the roster of the cluster that this one replaces.
-        let earlier = self.store.desired_body::<EtcdCluster>(Kind::ETCD_CLUSTER, "", RECORD_KEY);
-        let generation = unix_ms().max(earlier.map_or(0, |earlier| earlier.generation + 1));
-        let roster =
-            self.node.found(generation).await.map_err(|error| StoreError::Broken(error.to_string()))?;
+        let founded = self.node.found(self.next_generation()).await;
+        let roster = founded.map_err(|error| StoreError::Broken(error.to_string()))?;
         let (data_dir, url) = (self.node.data_dir.clone(), store_url(&self.node.data_dir));
         let place = EtcdPlace { store: &url, config: &EtcdConfig::default(), platform: &self.platform };
         let switch = move || {
@@ -174,12 +201,8 @@ impl EtcdUpkeep {
         let roster =
             Roster { generation, members: listed.iter().map(|(member, _)| member.clone()).collect() };
         let record = roster.to_record();
-        if self.store.desired_body(Kind::ETCD_CLUSTER, "", RECORD_KEY).as_ref() != Some(&record) {
-            self.store
-                .change(move |change| {
-                    Ok::<_, StoreError>(change.desire(Kind::ETCD_CLUSTER, "", RECORD_KEY, &record))
-                })
-                .await?;
+        if self.stored_roster().as_ref() != Some(&record) {
+            self.store_roster(record).await?;
         }
         self.show(&roster, reports);
         let candidate =

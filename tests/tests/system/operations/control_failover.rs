@@ -131,7 +131,9 @@ impl Platform {
     fn next_change(&self, api: u16, org: &str) -> Duration {
         let begun = Instant::now();
         wait_until("the next change", SOON, || {
-            self.try_atoll(api, &["orgs", "create", org]).status.success()
+            let created = self.try_atoll(api, &["orgs", "create", org]);
+            // An attempt that gave up waiting may have been carried out.
+            created.status.success() || String::from_utf8_lossy(&created.stderr).contains("` already")
         });
         begun.elapsed()
     }

@@ -1,7 +1,8 @@
 //! Control nodes without `control.store` run etcd themselves. The store moves there while changes are made.
 
 use super::{Platform, SOON, control_config};
-use atoll_testkit::{Turn, processes, require, wait_for, wait_until};
+use atoll_testkit::{Turn, atoll_binary, processes, require, wait_for, wait_until};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -38,6 +39,18 @@ impl Platform {
         wait_for(&format!("etcd has {roles:?}"), SOON * 2, || {
             self.members(api).filter(|(found, _)| found == roles).map(|(_, leader)| leader)
         })
+    }
+
+    fn restore_from_own_data(&self, name: &str) {
+        std::fs::write(self.path("passphrase"), "correct horse").unwrap();
+        let config = format!("{name}.toml");
+        for words in [
+            &["backup", "all.age", "--config", &config][..],
+            &["restore", "all.age", "--config", &config, "--yes"],
+        ] {
+            let (done, said) = self.control(words);
+            assert!(done, "{said}");
+        }
     }
 
     fn has_orgs(&self, api: u16, names: &[String]) {
@@ -134,30 +147,57 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
         processes::kill(pid);
         wait_until("the node ends", SOON, || !processes::is_alive(pid));
     }
-    std::fs::write(platform.path("passphrase"), "correct horse").unwrap();
-    let config = format!("{leader}.toml");
-    for words in [
-        &["backup", "all.age", "--config", &config][..],
-        &["restore", "all.age", "--config", &config, "--yes"],
-    ] {
-        let (done, said) = platform.control(words);
-        assert!(done, "{said}");
-    }
-    platform.start_node(&leader);
+    platform.restore_from_own_data(&leader);
+    let restored = platform.start_node(&leader);
     let api = NODES.iter().find(|(name, _)| *name == leader).unwrap().1;
     platform.next_change(api, "restored");
     orgs.push("restored".to_owned());
-    for (name, _) in NODES.iter().filter(|(name, _)| *name != leader) {
+    // The others return while it hangs, so one of them leads the former cluster until they hear of the restore.
+    processes::signal(restored, Signal::STOP);
+    let others = Vec::from_iter(NODES.iter().filter(|(name, _)| *name != leader));
+    for (name, _) in &others {
         platform.start_node(name);
     }
+    platform.has_orgs(others[0].1, &["last".to_owned()]);
+    processes::signal(restored, Signal::CONT);
     platform.wait_for_members(api, &["voter"; 3]);
     NODES.iter().for_each(|(_, api)| platform.has_orgs(*api, &orgs));
 
     // Three control nodes become one.
-    for (name, _) in NODES.iter().filter(|(name, _)| *name != leader) {
+    for (name, _) in others {
         platform.atoll(api, &["nodes", "remove", name, "--yes"]);
     }
     platform.wait_for_members(api, &["voter"]);
     platform.next_change(api, "alone");
     platform.has_orgs(api, &orgs);
+}
+
+#[test]
+fn a_node_that_returns_after_a_restore_leaves_its_etcd_before_the_store_moves() {
+    require!("basics", "namespaces", "ip", "etcd");
+    let _turn = Turn::wait();
+    let (mut platform, api) = (Platform::new("former-etcd"), NODES[0].1);
+    platform.configure_control(NODES[0], None);
+    let first = platform.start_node("one");
+    wait_until("control", SOON, || platform.try_atoll(api, &["nodes"]).status.success());
+    platform.configure_control(NODES[1], Some(api));
+    let second = platform.start_node("two");
+    platform.wait_for_members(api, &["voter", "learner"]);
+    wait_until("the learner has data", SOON, || platform.path("two/etcd/data").exists());
+    for pid in [first, second] {
+        processes::kill(pid);
+        wait_until("the node ends", SOON, || !processes::is_alive(pid));
+    }
+    platform.restore_from_own_data("one");
+
+    // Without the program, the restored store stays in its file.
+    let mut node = platform.machine.command("env");
+    node.arg("PATH=/nonexistent")
+        .arg(atoll_binary())
+        .args(["node", "--config"])
+        .arg(platform.path("one.toml"));
+    platform.start("one", node);
+    platform.start_node("two");
+    wait_until("its data is set aside", SOON, || platform.path("two/etcd/data.replaced").exists());
+    assert!(platform.path("one/control.redb").exists());
 }
