@@ -80,7 +80,7 @@ async fn control_up(plan: &Plan<'_>) -> Outcome<(String, Api)> {
             Ok(token) => {
                 let token = token.trim().to_owned();
                 let context = Context { api: plan.layout.api_url(), token: Some(token.clone()), ca: None };
-                let api = Api::new(&SelectedContext { name: "dev".to_owned(), context })?;
+                let api = Api::for_starting_node(&SelectedContext { name: "dev".to_owned(), context })?;
                 match admin_ready(control.config.admin.listen).await {
                     Ok(()) => return Ok((token, api)),
                     Err(missing) => missing,
