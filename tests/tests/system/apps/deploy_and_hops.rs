@@ -49,19 +49,23 @@ fn ok(answer: CurlAnswer) -> CurlAnswer {
 
 fn every_edge_answers_from_its_region(platform: &Platform) {
     for (edge, region) in platform.edges().iter().zip(REGIONS) {
-        for (curl, version) in [
-            (platform.curl(edge, "shop", "/json").http1(), "1.1"),
-            (platform.curl(edge, "shop", "/json").http2(), "2"),
-            (platform.curl(edge, "shop", "/json").http2().arguments(["--tlsv1.2", "--tls-max", "1.2"]), "2"),
+        for (arguments, version) in [
+            (&["--http1.1"][..], "1.1"),
+            (&["--http2"], "2"),
+            (&["--http2", "--tlsv1.2", "--tls-max", "1.2"], "2"),
         ] {
-            let answer = ok(curl.run());
-            assert_eq!(answer.version, version);
-            let body = answer.json();
-            assert_eq!(body["region"], region, "{body}");
-            assert_eq!(body["service"], "web");
-            assert!(body["instance"].as_str().is_some_and(|id| !id.is_empty()));
-            assert_eq!(answer.header("atoll-region"), Some(region));
-            assert_eq!(answer.header("atoll-edge"), Some(edge.site.as_str()));
+            // A deploy ends once each edge reaches any region, and a gateway that waits for a core is failed over.
+            wait_until(&format!("{region} serves its edge"), Duration::from_secs(60), || {
+                let answer =
+                    ok(platform.curl(edge, "shop", "/json").arguments(arguments.iter().copied()).run());
+                assert_eq!(answer.version, version);
+                let body = answer.json();
+                assert_eq!(body["service"], "web");
+                assert!(body["instance"].as_str().is_some_and(|id| !id.is_empty()));
+                assert_eq!(answer.header("atoll-region"), body["region"].as_str());
+                assert_eq!(answer.header("atoll-edge"), Some(edge.site.as_str()));
+                body["region"] == region
+            });
         }
     }
 }
@@ -82,7 +86,7 @@ fn headers_are_as_promised(platform: &Platform) {
     assert_eq!(field("x-request-id"), "mine-1");
     assert!(!field("cdn-loop").is_empty());
     assert_eq!(field("atoll-edge"), edge.site);
-    assert_eq!(field("atoll-region"), REGIONS[1]);
+    assert_eq!(seen["atoll-region"].as_str(), Some(answer.header("atoll-region").unwrap()));
     for internal in ["atoll-cluster", "atoll-tries", "atoll-reason", "atoll-sent", "atoll-hops", "connection"]
     {
         assert!(seen.get(internal).is_none(), "{internal} reached the instance: {seen}");

@@ -1,6 +1,6 @@
 //! How requests divide among instances, some of which fail, are busy, or are full.
 
-use atoll_testkit::{Options, Platform, require, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until, wait_until_equal};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -173,20 +173,18 @@ fn regions_get_what_the_policy_says() {
     };
     deploy("");
     let spread = Spread { platform: &platform, state: state.clone() };
-    // A deploy ends once each edge reaches any region, which need not be its own yet.
-    wait_until("the edge's own region serves", SOON, || {
-        platform.curl(&platform.edges()[0], "far", "/").run().header("atoll-region") == Some("cdg")
-    });
-    let (all, _) = spread.ask("far", "/", 100);
-    assert_eq!(all.len(), 1, "the nearest region alone: {all:?}");
-    let near = all.into_keys().next().unwrap();
+    let instances = platform.instances("far");
+    let near = instances.iter().find(|instance| instance["region"] == "cdg").unwrap()["id"].as_str().unwrap();
+    // A deploy ends once each edge reaches any region, and a gateway that waits for a core is failed over.
+    let expected = (BTreeMap::from([(near.to_owned(), 100)]), 0);
+    wait_until_equal("the nearest region alone", SOON * 2, &expected, || spread.ask("far", "/", 100));
     // All of the region's instances fail, although they pass their checks.
-    spread.tell(&near, "503 0");
+    spread.tell(near, "503 0");
     wait_until("another region serves", Duration::from_secs(30), || {
         let (all, failed) = spread.ask("far", "/", 50);
-        failed == 0 && !all.contains_key(&near)
+        failed == 0 && !all.contains_key(near)
     });
-    spread.tell(&near, "200 0");
+    spread.tell(near, "200 0");
     deploy("\n[traffic]\npolicy = \"fixed\"\nfixed = { cdg = 50, was = 50 }\n");
     wait_until("both get their parts", Duration::from_secs(90), || {
         let (all, failed) = spread.ask("far", "/", 200);
