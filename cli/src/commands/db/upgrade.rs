@@ -142,7 +142,12 @@ impl Upgrade<'_> {
         self.agree(&format!(
             "close {remote} to its clients while its data goes from version {present} to {next}"
         ))?;
-        deploy::prepare(&deploy, &self.global).await?;
+        deploy::prepare(&deploy, &self.global).await.map_err(|failure| {
+            failure.details([format!(
+                "{remote} is unchanged. An upgrade deploys only the database: deploy the manifest's other changes \
+                 first, with version {present}"
+            )])
+        })?;
         let revision = self.revision().await?.to_string();
         self.back_up().await?;
         remote.upgrade_step("start of the upgrade", scripts::BEGIN, &[]).await?;
