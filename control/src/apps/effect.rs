@@ -5,7 +5,7 @@ use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, Placement, PlacementState, Revision, Service};
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, Kind, OrgName, Protocol, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, HostSpec, Kind, OrgName, Protocol, ServiceName, ServiceSpec};
 use atoll_wire::record;
 
 /// A deploy request: its manifest, its scope, and the resulting app.
@@ -144,9 +144,23 @@ pub(crate) fn only(
         })
         .collect();
     services.insert(name.clone(), spec);
-    let hosts = gives_way.and_then(|deploy| deploy.hosts_before).unwrap_or(stored.hosts);
+    let hosts = standing_hosts(change, org, &stored);
     let generated_secrets = request.generated_secrets.clone();
     Ok(CompiledApp { app: request.app.clone(), services, hosts, generated_secrets })
+}
+
+/// The hosts that the deploy of one service leaves: without those of a deploy that it undoes.
+pub(super) fn standing_hosts(change: &Change<'_>, org: &OrgName, stored: &App) -> Vec<HostSpec> {
+    let undone = super::pending::gives_way(change, org, stored);
+    undone.and_then(|deploy| deploy.hosts_before).unwrap_or_else(|| stored.hosts.clone())
+}
+
+/// Whether the deploy of one service leaves out changes of the manifest's hosts, which no release applies either.
+pub(super) fn omits_hosts(change: &Change<'_>, org: &OrgName, manifest: &CompiledApp) -> bool {
+    change.get::<App>(AppKey(org, &manifest.app)).is_some_and(|stored| {
+        standing_hosts(change, org, &stored) != manifest.hosts
+            && stored.hosts_after_release.as_ref() != Some(&manifest.hosts)
+    })
 }
 
 /// Whether a revision that replaces a service's instances runs beside them at first.

@@ -1,6 +1,6 @@
 //! Warns of rules that would apply at another time than the code that they belong to, or not at all.
 
-use super::effect::{standing, starts_release};
+use super::effect::{omits_hosts, standing, standing_hosts, starts_release};
 use super::pending::gives_way;
 use super::{guards, history};
 use crate::state::store::Change;
@@ -56,10 +56,8 @@ pub(crate) fn of_deploy(
         }
         return warnings;
     };
-    let hosts =
-        gives_way(change, org, &stored).and_then(|deploy| deploy.hosts_before).unwrap_or(stored.hosts);
-    if hosts != app.hosts && stored.hosts_after_release.as_ref() != Some(&app.hosts) {
-        let omitted = match guards::lacks_any(&hosts, &app.hosts) {
+    if omits_hosts(change, org, app) {
+        let omitted = match guards::lacks_any(&standing_hosts(change, org, &stored), &app.hosts) {
             true => "the protections of the manifest that the app does not have yet",
             false => "the manifest's changes of `[[host]]`",
         };
@@ -189,6 +187,16 @@ fn separate_releases(replaced: &[Replacement<'_>]) -> Option<String> {
 
 /// Warns if a revision that is deployed alone once ran behind guards that are gone.
 pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision) -> Option<String> {
+    former_hosts(change, stored, revision).iter().any(|hosts| guards::lacks_any(&stored.hosts, hosts)).then(|| {
+        format!(
+            "revision {} came with protections that the app no longer has; to restore them, deploy its manifest",
+            revision.number
+        )
+    })
+}
+
+/// The hosts of each earlier version of the app that had a revision.
+pub(super) fn former_hosts(change: &Change<'_>, stored: &App, revision: &Revision) -> Vec<Vec<HostSpec>> {
     let checkpoints = history::checkpoints(change, &stored.org, &stored.app).into_iter();
     let replaced = checkpoints.filter(|one| one.services.values().any(|id| *id == revision.id));
     let deploys = stored.past.iter().chain([&stored.deploy]);
@@ -197,13 +205,7 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
         deploy.rollback.iter().flat_map(|rollback| &rollback.reverted).any(|(_, id)| *id == revision.id)
     };
     let reverted = deploys.filter(has_reverted).filter_map(|deploy| deploy.hosts_before);
-    let mut former = replaced.map(|checkpoint| checkpoint.hosts).chain(reverted);
-    former.any(|hosts| guards::lacks_any(&stored.hosts, &hosts)).then(|| {
-        format!(
-            "revision {} came with protections that the app no longer has; to restore them, deploy its manifest",
-            revision.number
-        )
-    })
+    replaced.map(|checkpoint| checkpoint.hosts).chain(reverted).collect()
 }
 
 /// A service that gets new code.

@@ -534,6 +534,20 @@ async fn the_rollback_of_a_service_does_not_open_it_without_its_protections() {
 }
 
 #[tokio::test]
+async fn the_rollback_of_a_service_does_not_serve_code_without_the_guards_that_it_always_had() {
+    let open = |code| services(&[("web", code, true), ("login", code, false)]);
+    let closed = || guarded(open("1"), "shop.localhost");
+    for (apps, service, expected) in [
+        (vec![closed(), open("2")], "web", 409),
+        (vec![closed(), open("2")], "login", 202),
+        (vec![closed(), open("1"), open("2")], "web", 202),
+    ] {
+        let (status, answer) = roll_back(&after(apps).await, json!({ "service": service })).await;
+        assert!(status == expected && answer.to_string().contains("came with protections"), "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn a_rollback_that_leaves_protections_behind_says_how_to_go_back() {
     let first = services(&[("web", "1", true), ("login", "1", false)]);
     let mut moved = services(&[("web", "1", true), ("site", "1", true), ("login", "1", false)]);

@@ -2,12 +2,10 @@
 //! deployed alone.
 
 use super::{domain_of, standing_specs};
-use crate::apps::effect::DeployRequest;
+use crate::apps::effect::{DeployRequest, omits_hosts};
 use crate::apps::public_ports::Side;
 use crate::apps::routes;
 use crate::state::store::Change;
-use crate::state::store::keys::AppKey;
-use crate::state::store::objects::App;
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
 use atoll_model::{HostSpec, OrgName, ServiceName};
@@ -39,9 +37,7 @@ pub(in crate::apps) fn omitted(
     let side = Side { spec: deployed.services.get(name)?, hosts: &deployed.hosts };
     let is_new = !standing_specs(change, org, &deployed.app).contains_key(name);
     let is_unused = (is_new || is_intermediate) && side.reachable_ports(name).is_empty();
-    let staged = change.get::<App>(AppKey(org, &deployed.app)).and_then(|stored| stored.hosts_after_release);
-    let is_applied = manifest.hosts == deployed.hosts || staged.is_some_and(|hosts| hosts == manifest.hosts);
-    (!is_applied && !is_unused).then(|| {
+    (!is_unused && omits_hosts(change, org, manifest)).then(|| {
         format!(
             "`{name}` would be deployed without the manifest's changes of `[[host]]`, such as routes and protections. \
              Deploy the whole app"

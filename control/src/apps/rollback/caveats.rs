@@ -3,16 +3,17 @@
 use super::RollbackPlan;
 use crate::apps::effect::DeployRequest;
 use crate::apps::host_names::{detours, is_manifest_2, protections};
+use crate::apps::public_ports::{self, Side};
 use crate::apps::records::target_of;
 use crate::apps::rejection::DeployRejection;
 use crate::apps::variables;
-use crate::apps::{exposures, interruptions, public_ports, rule_warnings};
+use crate::apps::{exposures, guards, interruptions, rule_warnings};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::variable::variable_of_secret;
-use atoll_model::{OrgName, ReleaseSpec, SecretName, ServiceSpec};
+use atoll_model::{ClusterName, OrgName, Protocol, ReleaseSpec, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// Refuses a rollback that would start other code than it names. Returns warnings about the rest.
@@ -34,48 +35,11 @@ pub(super) fn check(
         if starts_instances && runs_in_folder(&revision.spec) {
             warnings.push(folder_warning(revision, &newer)?);
         }
-        let present =
-            variables::names_for(&variables::of_app(change, org, &plan.app.app), name, &revision.spec);
-        let earlier = BTreeSet::from_iter(&revision.spec.app_variables);
-        let changed = &earlier ^ &BTreeSet::from_iter(&present);
-        if !changed.is_empty() {
-            warnings.push(format!(
-                "{name} runs without the changes of `atoll env` to {} until the next deploy",
-                Vec::from_iter(changed.into_iter().map(variable_of_secret)).join(", ")
-            ));
-        }
-        let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
-        if target
-            .is_some_and(|target| !target.spec.allow.is_empty() && target.spec.allow != revision.spec.allow)
-        {
-            warnings.push(match revision.spec.allow.is_empty() {
-                true => format!(
-                    "{name} loses its `[[allow]]` rules, so every service of the app can call it again"
-                ),
-                false => format!("{name} gets the `[[allow]]` rules of revision {} back", revision.number),
-            });
-        }
-        let has_migrated = |other: &Revision| {
-            !other.reverted && !other.spec.release_command.is_empty() && !other.spec.runs_like(&revision.spec)
-        };
-        if newer.iter().any(has_migrated) {
-            warnings.push(format!(
-                "what the release command of {name} has done since revision {} is not undone",
-                revision.number
-            ));
-        }
+        warnings.extend(changed_variables(change, revision));
+        warnings.extend(changed_allow_rules(change, revision));
+        warnings.extend(kept_migration(revision, &newer));
     }
-    let newer = |name: &SecretName| {
-        let secret = Secret::of_app(org, &plan.app.app, name, |tail| change.get_raw(tail));
-        // The deploy of a Compose file sets its secrets just before it replaces the revision.
-        let uses = |revision: &&Revision| revision.spec.secret_references().any(|(_, used)| used == name);
-        let created_ms = plan.revisions.values().filter(uses).map(|revision| revision.created_ms).max();
-        secret.filter(|secret| created_ms.or(replaced_ms).is_some_and(|since_ms| secret.set_ms > since_ms))
-    };
-    for Secret { name, app, .. } in secrets_of(plan).into_iter().filter_map(newer) {
-        let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();
-        warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}{scope}` changes it"));
-    }
+    warnings.extend(newer_secrets(change, org, plan, replaced_ms));
     warnings.extend(closed_ports(change, org, &plan.app));
     let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
     warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
@@ -104,6 +68,66 @@ pub(super) fn check(
     Ok(warnings)
 }
 
+fn changed_variables(change: &Change<'_>, revision: &Revision) -> Option<String> {
+    let ClusterName { org, app, service: name } = &revision.cluster;
+    let present = variables::names_for(&variables::of_app(change, org, app), name, &revision.spec);
+    let changed = &BTreeSet::from_iter(&revision.spec.app_variables) ^ &BTreeSet::from_iter(&present);
+    (!changed.is_empty()).then(|| {
+        format!(
+            "{name} runs without the changes of `atoll env` to {} until the next deploy",
+            Vec::from_iter(changed.into_iter().map(variable_of_secret)).join(", ")
+        )
+    })
+}
+
+fn changed_allow_rules(change: &Change<'_>, revision: &Revision) -> Option<String> {
+    let (name, present) = (&revision.cluster.service, replaced_by(change, revision)?.spec.allow);
+    (!present.is_empty() && present != revision.spec.allow).then(|| match revision.spec.allow.is_empty() {
+        true => format!("{name} loses its `[[allow]]` rules, so every service of the app can call it again"),
+        false => format!("{name} gets the `[[allow]]` rules of revision {} back", revision.number),
+    })
+}
+
+fn kept_migration(revision: &Revision, newer: &[Revision]) -> Option<String> {
+    let has_migrated = |other: &Revision| {
+        !other.reverted && !other.spec.release_command.is_empty() && !other.spec.runs_like(&revision.spec)
+    };
+    newer.iter().any(has_migrated).then(|| {
+        format!(
+            "what the release command of {} has done since revision {} is not undone",
+            revision.cluster.service, revision.number
+        )
+    })
+}
+
+/// `replaced_ms` is when the restored version was replaced.
+fn newer_secrets(
+    change: &Change<'_>,
+    org: &OrgName,
+    plan: &RollbackPlan,
+    replaced_ms: Option<u64>,
+) -> Vec<String> {
+    let newer = |name: &SecretName| {
+        let secret = Secret::of_app(org, &plan.app.app, name, |tail| change.get_raw(tail));
+        // The deploy of a Compose file sets its secrets just before it replaces the revision.
+        let uses = |revision: &&Revision| revision.spec.secret_references().any(|(_, used)| used == name);
+        let created_ms = plan.revisions.values().filter(uses).map(|revision| revision.created_ms).max();
+        secret.filter(|secret| created_ms.or(replaced_ms).is_some_and(|since_ms| secret.set_ms > since_ms))
+    };
+    let warning = |Secret { name, app, .. }| {
+        let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();
+        format!(
+            "the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}{scope}` changes it"
+        )
+    };
+    secrets_of(plan).into_iter().filter_map(newer).map(warning).collect()
+}
+
+/// The revision that a rollback to `revision` replaces.
+fn replaced_by(change: &Change<'_>, revision: &Revision) -> Option<Revision> {
+    target_of(change, &change.get::<Service>(&revision.cluster)?)
+}
+
 /// Refuses to put a revision that was never public behind the routes, which a rollback of it alone leaves. Such a
 /// rollback must not move the app's address either, or make the service public.
 ///
@@ -114,7 +138,7 @@ fn check_alone(
     app: &CompiledApp,
     revision: &Revision,
 ) -> Result<Vec<String>, DeployRejection> {
-    let target = change.get::<Service>(&revision.cluster).and_then(|service| target_of(change, &service));
+    let target = replaced_by(change, revision);
     let is_replaced = target.as_ref().is_none_or(|target| !target.spec.runs_like(&revision.spec));
     let port = public_ports::never_public(change, revision, (&revision.spec, &app.hosts));
     let exposure = port.filter(|_| is_replaced).map(|port| {
@@ -141,10 +165,28 @@ fn check_alone(
         )
     };
     let refusal = exposure
-        .or_else(|| detour.or(opening).map(advise))
+        .or_else(|| {
+            detour
+                .or(opening)
+                .or_else(|| unguarded(change, app, revision).filter(|_| is_replaced))
+                .map(advise)
+        })
         .or_else(|| interruptions::kept_predecessor(change, org, app, Some(name)));
     let Some(why) = refusal else { return Ok(Vec::from_iter(notice)) };
     if is_manifest_2(&app.services) { Err(DeployRejection::NotRestorable(why)) } else { Ok(vec![why]) }
+}
+
+/// Describes code that visitors would reach without guards that it has always had. For `manifest = 1`,
+/// [`rule_warnings::of_revision`] warns of it.
+fn unguarded(change: &Change<'_>, app: &CompiledApp, revision: &Revision) -> Option<String> {
+    let Revision { cluster: ClusterName { org, service: name, .. }, spec, number, .. } = revision;
+    let is_visited = spec.protocols().any(Protocol::is_http)
+        && !Side { spec, hosts: &app.hosts }.reachable_ports(name).is_empty();
+    let stored =
+        change.get::<App>(AppKey(org, &app.app)).filter(|_| is_visited && is_manifest_2(&app.services))?;
+    let former = rule_warnings::former_hosts(change, &stored, revision);
+    (!former.is_empty() && former.iter().all(|hosts| guards::lacks_any(&app.hosts, hosts)))
+        .then(|| format!("revision {number} of `{name}` came with protections that the app no longer has"))
 }
 
 /// Refuses a rollback that moves a service away from its protections, in words for somebody who has named no manifest.
