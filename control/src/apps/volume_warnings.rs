@@ -260,7 +260,8 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
     let Some(next) = next else {
         return Some(format!(
             "`{service}` is removed. Its data stays in the volumes {id} on {host}, and no service of another \
-             name gets it"
+             name gets it; {}",
+            copy_advice(set)
         ));
     };
     (!set.is_in_region_of(next)).then(|| {
@@ -271,6 +272,12 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
              `atoll backups restore BACKUP --to REGION`"
         )
     })
+}
+
+fn copy_advice(VolumeSet { cluster: ClusterName { app, service, .. }, .. }: &VolumeSet) -> String {
+    format!(
+        "to give it to another service, first copy it out with `atoll exec {app}/{service} -- tar c FOLDER`"
+    )
 }
 
 /// Describes the volumes of a set that the next specification lacks.
@@ -291,11 +298,12 @@ fn dropped_volumes(set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
     let dropped = Vec::from_iter(dropped.map(|name| format!("`{name}`")));
     (!dropped.is_empty()).then(|| {
         format!(
-            "`{service}` no longer gets the data of its {} {}, which stays in {} on {}; {advice}",
+            "`{service}` no longer gets the data of its {} {}, which stays in {} on {}; {advice}; {}",
             if dropped.len() == 1 { "volume" } else { "volumes" },
             dropped.join(" and "),
             set.id,
-            set.host
+            set.host,
+            copy_advice(set)
         )
     })
 }
