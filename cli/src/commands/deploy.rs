@@ -129,7 +129,7 @@ pub(super) async fn prepare(args: &DeployArgs, global: &Global) -> Outcome {
     let service = one_service(&manifest, args.of.as_deref(), None)?;
     narrow(&mut manifest, service.as_ref());
     let app = upload::upload(&api, &manifest, BuildOptions::default()).await?;
-    watch::send(&api, &app, &plan_query(service.as_ref()))
+    watch::send(&api, &app, &format!("{}&strict=true", plan_query(service.as_ref())))
         .await
         .map(drop)
         .map_err(|failure| in_file(&manifest, failure))
