@@ -2,7 +2,7 @@
 
 use super::{Draft, order};
 use crate::DeployedApp;
-use crate::app::Volume;
+use crate::app::{Mount, Volume};
 use crate::folder::is_within;
 use crate::notes::Notes;
 use std::cmp::Reverse;
@@ -25,7 +25,35 @@ pub(super) fn settle(drafts: &mut [Draft], deployed: Option<&DeployedApp>, notes
         }
     }
     refuse_unshared(drafts, deployed, notes);
+    note_uploaded_copies(drafts, notes);
     note_start_order(drafts, notes);
+}
+
+/// Names a volume's folder that lies within or around one that another service gets as an upload. That is no refusal: a
+/// service often mounts the whole project, and never reads the database's folder in it.
+fn note_uploaded_copies(drafts: &[Draft], notes: &mut Notes) {
+    for draft in drafts {
+        let owned = draft.service.volumes.iter().filter(|one| one.owner.is_none() && !one.source.is_empty());
+        for Volume { source, line, key, .. } in owned.take(atoll_model::Volume::COUNT_MAX) {
+            let is_nested = |mount: &&Mount| {
+                mount.source != *source
+                    && (is_within(source, &mount.source) || is_within(&mount.source, source))
+            };
+            let mut others = drafts.iter().map(|other| &other.service);
+            let reader = others.find_map(|other| {
+                let lacks_volume = other.volumes.iter().all(|volume| volume.source != *source);
+                Some((&other.name, other.settings.mounts.iter().find(is_nested).filter(|_| lacks_volume)?))
+            });
+            if let Some((name, mount)) = reader {
+                let what = format!(
+                    "`{name}` gets an uploaded copy of `{}`, and never sees what is written to `{source}`: to share \
+                     those files, mount one named volume in both",
+                    mount.source
+                );
+                notes.lost(*line, key, what);
+            }
+        }
+    }
 }
 
 /// Names an owner that depends on a user of its volumes, which works under Compose.

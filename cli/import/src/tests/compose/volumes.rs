@@ -150,6 +150,23 @@ fn a_shared_volume_gets_one_owner_and_keeps_it() {
 }
 
 #[test]
+fn a_volume_within_or_around_another_service_s_upload_is_named() {
+    let files = [("www/index.html", ""), ("www/uploads/public/a.png", "")];
+    for (mounts, is_named) in [
+        ("'./www:/srv:ro'", true),
+        ("'./www/uploads/public:/srv:ro'", true),
+        ("'./www:/srv:ro', './www/uploads:/srv/uploads'", false),
+        ("'./www/index.html:/srv/index.html:ro'", false),
+    ] {
+        let text = format!(
+            "services:\n  app: {{ image: a, volumes: ['./www/uploads:/data'] }}\n  web: {{ image: a, volumes: [{mounts}] }}"
+        );
+        let (_, import) = deployed(&text, &files);
+        assert_eq!(has_note(&import, 2, "`web` gets an uploaded copy"), is_named, "{:#?}", import.notes);
+    }
+}
+
+#[test]
 fn volumes_with_alike_names_keep_their_data_in_any_order() {
     let names = |mounts: &[&str], deployed: &[(&str, &str)]| {
         let volumes = deployed.iter().map(|(path, name)| {
