@@ -108,11 +108,13 @@ impl Engine {
     fn write_settings(&self) {
         let root = self.folder.path().display();
         let write = |name: &str, text: String| fs::write(self.path(name), text).unwrap();
+        let wrapper = format!("{}/infra/podman/runc", crate::table::ROOT);
         let limits = r#"default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]"#;
         write(
             "containers.conf",
             format!(
-                "[containers]\nnetns = \"none\"\n{limits}\n[engine]\nruntime = \"runc\"\nexit_command_delay = 20\nevents_logger = \"file\"\n"
+                "[containers]\nnetns = \"none\"\n{limits}\n[engine]\nruntime = \"runc\"\nexit_command_delay = 20\nevents_logger = \"file\"\n\
+                 [engine.runtimes]\nrunc = [{wrapper:?}]\n"
             ),
         );
         // `vfs` works on every file system, and copies the whole image for each container.

@@ -196,6 +196,8 @@ fn data_and_keys_outlast_a_missing_variable_and_a_delete() {
     let refusal = attempt(&["deploy", "-f", "compose.yaml"]).expect_code(2).stderr;
     assert!(refusal.contains("`A` had a value in the last deploy"), "{refusal}");
     let _written = run(&["exec", "notes/web", "--", "sh", "-c", "echo first > /data/note"]);
+    let by_name = "busybox cat /dev/stdin /data/note >/dev/stdout && : >/dev/stderr";
+    assert_eq!(run(&["exec", "notes/web", "--", "sh", "-c", by_name]).stdout, "first\n");
     let _deleted = run(&["delete", "notes", "--yes"]);
     let refusal = attempt(&["deploy", "-f", "compose.yaml"]).expect_code(1).stderr;
     assert!(refusal.contains("stored for `app-key`") && refusal.contains("lacks A:"), "{refusal}");

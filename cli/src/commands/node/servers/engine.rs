@@ -11,6 +11,11 @@ use std::path::Path;
 pub(super) const CONFIG_FILE: &str = "/etc/containers/containers.conf.d/50-atoll.conf";
 const CONFIG: &str = "# With crun and AppArmor, the processes of a container can't signal each other.\n[engine]\nruntime = \"runc\"\n\
     # Each command in a container leaves two processes for this many seconds.\nexit_command_delay = 20\n";
+/// Has podman call runc through a wrapper, which lets commands open their standard streams by name.
+pub(super) const WRAPPER_CONFIG_FILE: &str = "/etc/containers/containers.conf.d/51-atoll-runc.conf";
+const WRAPPER_CONFIG: &str = include_str!("../../../../../infra/podman/51-atoll-runc.conf");
+const WRAPPER_FILE: &str = "/usr/lib/atoll/runc";
+const WRAPPER: &str = include_str!("../../../../../infra/podman/runc");
 const PODMAN_SOCKET: &str = "/run/podman/podman.sock";
 const PODMAN_MAJOR_MIN: u32 = 4;
 pub(super) const DECLINE: &str = "for a server without containers and image builds, add --no-containers";
@@ -108,12 +113,8 @@ pub(super) async fn install(
             failure.fix(format!("remove the cause, and run this command again; {DECLINE}"))
         })?;
     }
-    if !Path::new(CONFIG_FILE).exists() && (journal.is_dry_run || has_program("runc")) {
-        journal.take([Step::write(CONFIG_FILE, CONFIG, 0o644)])?;
-        // A running service has read its settings already. Containers outlive it.
-        if output(&["systemctl", "is-active", "podman.service"]).is_ok() {
-            journal.take([Step::run("systemctl restart podman.service")])?;
-        }
+    if journal.is_dry_run || has_program("runc") {
+        configure_runc(journal)?;
     }
     // A minimal system has no running message bus, over which systemd starts the units of builds and containers.
     if output(&["systemctl", "is-active", "dbus.service"]).is_err() {
@@ -132,6 +133,19 @@ pub(super) async fn install(
             failure.what
         )
     }))
+}
+
+/// Keeps the settings that exist, since the operator may have edited them.
+fn configure_runc(journal: &mut Journal) -> Outcome {
+    let settings = [(CONFIG_FILE, CONFIG), (WRAPPER_CONFIG_FILE, WRAPPER_CONFIG)];
+    let missing = Vec::from_iter(settings.into_iter().filter(|(file, _)| !Path::new(file).exists()));
+    journal.take([Step::write(WRAPPER_FILE, WRAPPER, 0o755)])?;
+    journal.take(missing.iter().map(|(file, text)| Step::write(file, *text, 0o644)))?;
+    // A running service has read its settings already. Containers outlive it.
+    if !missing.is_empty() && output(&["systemctl", "is-active", "podman.service"]).is_ok() {
+        journal.take([Step::run("systemctl restart podman.service")])?;
+    }
+    Ok(())
 }
 
 fn has_program(name: &str) -> bool {

@@ -1,5 +1,6 @@
 //! `atoll uninstall`
 
+use super::engine;
 use super::install::{self, CONFIG_FOLDER, FILES, PROGRAMS, UNIT};
 use super::node_file::{self, KEPT_FOLDER, NodeFile};
 use super::step::{Journal, Step, output};
@@ -40,14 +41,20 @@ pub(in crate::commands) fn run(args: &UninstallArgs, global: &Global) -> Outcome
             Step::run(&format!("cp -aT {CONFIG_FOLDER} {KEPT_FOLDER}")),
         ])?;
     }
-    if Path::new(super::engine::CONFIG_FILE).exists() {
+    if Path::new(engine::CONFIG_FILE).exists() {
         out::note(
             "note: podman stays, with its images; `podman system reset` and `apt-get purge podman` remove them",
         );
     }
     journal.take(
-        [CONFIG_FOLDER, "/var/lib/atoll-upgrade", "/usr/lib/atoll", super::engine::CONFIG_FILE]
-            .map(|path| Step::Remove(path.into())),
+        [
+            CONFIG_FOLDER,
+            "/var/lib/atoll-upgrade",
+            "/usr/lib/atoll",
+            engine::CONFIG_FILE,
+            engine::WRAPPER_CONFIG_FILE,
+        ]
+        .map(|path| Step::Remove(path.into())),
     )?;
     if install::is_packaged() {
         journal.take([Step::run("dpkg --purge atoll")])?;
