@@ -258,7 +258,7 @@ pub(crate) enum Command {
     /// Run a command beside a running instance, in its folder and with its environment; without a command, a shell
     #[command(after_help = examples::EXEC)]
     Exec(ExecArgs),
-    /// Forward a local port to the port of an instance, public or not
+    /// Forward a local port to a port of an instance, public or not
     #[command(after_help = examples::FORWARD)]
     Forward(ForwardArgs),
     /// List jobs: one-off jobs of `atoll run`, and cron jobs

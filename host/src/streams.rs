@@ -20,7 +20,7 @@ use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::node::{OpenStream, RunCommand, StreamPiece, open_stream::To, stream_piece::What};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -116,6 +116,10 @@ pub(crate) struct ExecTarget {
     pub program: Option<SavedProcess>,
     pub protocol: Protocol,
     pub address: SocketAddr,
+    /// Whether its manifest names the main port. Otherwise clients can't know the number.
+    pub has_fixed_port: bool,
+    /// Its own address, if it has a network identity.
+    pub own_address: Option<Ipv4Addr>,
     /// Its own network, if it has one.
     pub network: Option<NetworkNamespace>,
 }
@@ -172,12 +176,7 @@ impl Streams {
             Some(To::Command(command)) => StreamEnd::Command(Box::new(
                 command::start(instance.surroundings, command, in_session(self.launcher)).await?,
             )),
-            Some(To::Port(_)) if !instance.protocol.accepts_connections() => {
-                return Err("the service accepts no connections".to_owned());
-            }
-            Some(To::Port(_)) => {
-                StreamEnd::Port(port::connect(instance.network.as_ref(), instance.address).await?)
-            }
+            Some(To::Port(wanted)) => StreamEnd::Port(port::connect(&instance, wanted.number).await?),
             Some(To::Volumes(_) | To::RetainedData(_)) | None => {
                 return Err("its host does not know this kind of stream: update it".to_owned());
             }

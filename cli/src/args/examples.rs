@@ -484,7 +484,7 @@ Examples:
   atoll forward shop/cache 16379:6379            then: redis-cli -p 16379
   atoll forward shop/web                         picks a free port, and prints the address
 
-It carries TCP connections to the port on which the instance listens, until Ctrl-C.";
+It carries TCP connections to a port of the instance, until Ctrl-C.";
 
 pub(super) const DOCTOR: &str = "\
 Examples:

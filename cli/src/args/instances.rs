@@ -20,8 +20,8 @@ pub(crate) struct ForwardArgs {
     /// The service to connect to
     #[arg(value_name = "[APP/]SERVICE")]
     pub of: String,
-    /// Port to listen on, on 127.0.0.1; 0 picks a free one. Connections always lead to the instance's own port, so
-    /// LOCAL:PORT is the same as LOCAL
+    /// The instance's port, and the one to listen on at 127.0.0.1 if that differs. 0 stands for the main port, and for a
+    /// free local one. Without a network identity, connections always lead to the main port
     #[arg(value_name = "[LOCAL:]PORT", default_value = "0")]
     pub port: String,
     /// The instance; the beginning of its id is enough [default: a healthy one]

@@ -5,10 +5,11 @@ use crate::api::{Api, FrameReceiver, FrameSender};
 use crate::args::{ForwardArgs, Global};
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out::{self, Format};
-use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, Target};
+use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, StreamInfo, Target};
 use bytes::BytesMut;
 use serde_json::json;
 use std::net::Ipv4Addr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -26,21 +27,33 @@ struct ForwardTarget {
     app: String,
     service: String,
     instance: Option<String>,
+    port: Option<NonZeroU16>,
 }
 
 /// Carries connections to an instance's port, until Ctrl-C.
 pub(super) async fn run(args: ForwardArgs, global: &Global) -> Outcome {
     let of = super::service_selection::resolve(Some(&args.of), global).await?;
     let (app, service) = super::support::app_and_service(&of)?;
-    let port = local_port(&args.port)?;
+    let (port, remote) = parse_ports(&args.port)?;
     let api = api(global)?;
     let instance = match &args.instance {
         Some(begins) => Some(ids::instance(&api, begins).await?),
         None => None,
     };
-    let way = Arc::new(ForwardTarget { api, app: app.to_owned(), service: service.to_owned(), instance });
+    let mut target =
+        ForwardTarget { api, app: app.to_owned(), service: service.to_owned(), instance, port: remote };
     // A mistake shows now, and not with the first connection.
-    let opened = way.api.open_stream(app, service, &way.request(true)).await?.opened;
+    let opened = match target.dry_run().await {
+        // COMPAT(3a0bc0ae): control refuses the number, and its instances have only their main port.
+        Err(failure)
+            if failure.details.iter().chain([&failure.what]).any(|line| line.contains("unknown field")) =>
+        {
+            target.port = None;
+            target.dry_run().await?
+        }
+        result => result?,
+    };
+    let target = Arc::new(target);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
         failure::io(format!("cannot listen on 127.0.0.1:{port}"), &error)
             .fix(format!("choose another port, such as `atoll forward {app}/{service} 0`"))
@@ -54,16 +67,16 @@ pub(super) async fn run(args: ForwardArgs, global: &Global) -> Outcome {
     }
     out::note(&format!("leads to {app}/{service} until Ctrl-C"));
     tokio::select! {
-        failure = accept(&listener, &way) => Err(failure),
+        failure = accept(&listener, &target) => Err(failure),
         _ = tokio::signal::ctrl_c() => Err(interrupted()),
     }
 }
 
-/// Reads `[LOCAL:]PORT`. An instance has one port, so only the local one is a choice.
-fn local_port(text: &str) -> Outcome<u16> {
+/// Reads `[LOCAL:]PORT`. The instance's port is `None` for its main one.
+fn parse_ports(text: &str) -> Outcome<(u16, Option<NonZeroU16>)> {
     let (local, port) = text.split_once(':').unwrap_or((text, text));
     let parsed = local.parse::<u16>().ok().zip(port.parse::<u16>().ok());
-    parsed.map(|(local, _)| local).ok_or_else(|| {
+    parsed.map(|(local, port)| (local, NonZeroU16::new(port))).ok_or_else(|| {
         Failure::usage(format!("`{}` is no port", out::harmless(text)))
             .fix("write a port such as 5432, or 15432:5432 to listen on another one than the service's clients know")
     })
@@ -71,7 +84,11 @@ fn local_port(text: &str) -> Outcome<u16> {
 
 impl ForwardTarget {
     fn request(&self, dry_run: bool) -> Request {
-        Request { instance: self.instance.clone(), to: Target::Port {}, dry_run }
+        Request { instance: self.instance.clone(), to: Target::Port { number: self.port }, dry_run }
+    }
+
+    async fn dry_run(&self) -> Outcome<StreamInfo> {
+        Ok(self.api.open_stream(&self.app, &self.service, &self.request(true)).await?.opened)
     }
 }
 
@@ -176,11 +193,11 @@ mod tests {
 
     #[test]
     fn the_local_port_comes_first() {
-        assert_eq!(local_port("5432"), Ok(5432));
-        assert_eq!(local_port("15432:5432"), Ok(15432));
-        assert_eq!(local_port("0"), Ok(0));
+        assert_eq!(parse_ports("5432"), Ok((5432, NonZeroU16::new(5432))));
+        assert_eq!(parse_ports("15432:5432"), Ok((15432, NonZeroU16::new(5432))));
+        assert_eq!(parse_ports("0"), Ok((0, None)));
         for wrong in ["", ":", "a", "5432:", "1:2:3", "65536"] {
-            assert!(local_port(wrong).is_err(), "{wrong}");
+            assert!(parse_ports(wrong).is_err(), "{wrong}");
         }
     }
 }

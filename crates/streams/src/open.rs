@@ -1,6 +1,7 @@
 //! The first messages on a client's WebSocket, as text in JSON: what it wants, and what it got.
 
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU16;
 
 /// What the client wants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +28,12 @@ pub enum Target {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         terminal: Option<Terminal>,
     },
-    /// The port on which the instance listens.
-    Port {},
+    /// A TCP port of the instance.
+    Port {
+        /// The main one by default. Only an instance with a network identity has others.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        number: Option<NonZeroU16>,
+    },
 }
 
 /// The terminal that a command gets, as the client's own is.

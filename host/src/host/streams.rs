@@ -50,6 +50,8 @@ impl HostView {
             program: shown.saved.program.clone(),
             protocol: shown.saved.spec.protocol,
             address: SocketAddr::new(shown.saved.ip, shown.saved.port),
+            has_fixed_port: shown.saved.spec.fixed_port().is_some(),
+            own_address: shown.container.address,
         })
     }
 }

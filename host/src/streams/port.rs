@@ -1,10 +1,11 @@
-//! Connections to the port of an instance.
+//! Connections to the ports of an instance.
 
+use super::ExecTarget;
 use super::copy::copy;
 use atoll_process::{NetworkNamespace, network};
 use atoll_streams::{Channel, Frame, LinkReceiver, LinkSender};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -14,13 +15,42 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How long the program may take to read what a client sent before it left.
 const LEFTOVERS_WAIT: Duration = Duration::from_secs(2);
 
-pub(super) async fn connect(
-    network: Option<&NetworkNamespace>,
-    address: SocketAddr,
-) -> Result<TcpStream, String> {
+/// Connects to the port `number` of an instance with a network identity, and otherwise to the main one.
+pub(super) async fn connect(instance: &ExecTarget, number: u32) -> Result<TcpStream, String> {
+    let (network, main) = (instance.network.as_ref(), instance.address.port());
+    let has_main = instance.protocol.accepts_connections();
+    let number = u16::try_from(number).ok().filter(|number| *number != 0 && !(has_main && *number == main));
+    if let Some((own, number)) = instance.own_address.zip(number) {
+        // Without a listener, a port of loopback may lead to another service.
+        let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
+            .into_iter()
+            .filter(|_| network.is_some_and(|network| network.has_tcp_listener(number)));
+        for ip in std::iter::once(IpAddr::from(own)).chain(loopback) {
+            match connect_to(network, SocketAddr::new(ip, number)).await {
+                Err(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => {}
+                result => {
+                    return result.map_err(|cause| format!("its port {number} can't be reached: {cause}"));
+                }
+            }
+        }
+        if !has_main {
+            return Err(format!("nothing listens on its port {number}"));
+        }
+        if instance.has_fixed_port {
+            return Err(format!(
+                "nothing listens on its port {number}; for its main port, write `{number}:{main}`"
+            ));
+        }
+    }
+    if !has_main {
+        return Err("the service accepts no connections".to_owned());
+    }
+    connect_to(network, instance.address).await.map_err(|cause| format!("its port can't be reached: {cause}"))
+}
+
+async fn connect_to(network: Option<&NetworkNamespace>, address: SocketAddr) -> io::Result<TcpStream> {
     let connected = tokio::time::timeout(CONNECT_WAIT, network::connect(network, address)).await;
-    let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let connection = connected.map_err(|cause| format!("its port can't be reached: {cause}"))?;
+    let connection = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
     // It only costs speed.
     let _slower = connection.set_nodelay(true).is_err();
     Ok(connection)

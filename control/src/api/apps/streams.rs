@@ -51,7 +51,7 @@ type Socket = WebSocketStream<TokioIo<Upgraded>>;
              `atoll.bearer.TOKEN`. The client's first message is text: \
              `{\"to\": {\"command\": {\"run\": [\"ls\"], \"terminal\": {\"kind\": \"xterm\", \"rows\": 24, \"columns\": 80}}}}` \
              runs a command beside an instance, or a shell if `run` is empty, with pipes if there is no `terminal`; `{\"to\": {\"port\": {}}}` connects to \
-             its port. `instance` picks one; with `\"dry_run\": true`, nothing is opened. The answer is `{\"instance\", \
+             its main port, or to the one that `port.number` names. `instance` picks one; with `\"dry_run\": true`, nothing is opened. The answer is `{\"instance\", \
              \"host\"}`, or a problem. After that, messages are binary. Their first byte says what they are: 0 standard \
              input, 1 standard output, 2 standard error, 3 `{\"status\", \"signal\"}` at the end of the command, 4 \
              `{\"rows\", \"columns\"}` of the client's terminal, 255 the end of the channel that the second byte names"),
@@ -174,10 +174,7 @@ async fn connect(
             });
             To::Command(RunCommand { run, terminal })
         }
-        Target::Port {} => {
-            choice::check_port(api, &placement)?;
-            To::Port(InstancePort {})
-        }
+        Target::Port { number } => To::Port(choice::port(api, &placement, number)?),
     };
     let opened = StreamInfo { instance: placement.instance.to_string(), host: placement.host.to_string() };
     if !api.attached.is_attached(&placement.host) {
@@ -231,13 +228,13 @@ async fn note(api: &Api, caller: &Caller, placement: &Placement, to: &To) -> Res
         To::RetainedData(id) => format!("retained data {id}"),
         To::Command(command) if command.run.is_empty() => "a shell".to_owned(),
         To::Command(command) => shortened(words(&command.run)),
-        To::Port(_) => {
-            let (key, now_ms) = (format!("{} {}", caller.hash, placement.instance), unix_ms());
+        To::Port(InstancePort { number }) => {
+            let (key, now_ms) = (format!("{} {} {number}", caller.hash, placement.instance), unix_ms());
             let is_recent = |at_ms: &u64| now_ms.saturating_sub(*at_ms) < PORT_NOTED_EVERY_MS;
             if !api.ports_noted.first(&key, now_ms, is_recent) {
                 return Ok(());
             }
-            "its port".to_owned()
+            if *number == 0 { "its port".to_owned() } else { format!("its port {number}") }
         }
     };
     caller.asked.note(&format!("instance {}: {what}", placement.instance));

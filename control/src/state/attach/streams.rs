@@ -97,7 +97,7 @@ mod tests {
         let attached = AttachedNodes::default();
         let host: NodeName = "fra1-host".parse().unwrap();
         let (end, mut asked) = attached.attach(host.clone());
-        let to = To::Port(InstancePort {});
+        let to = To::Port(InstancePort::default());
         let instance = InstanceId::from_parts(1, 1);
         let opening = attached.open_stream(&host, &instance, to.clone());
         let answering = async {

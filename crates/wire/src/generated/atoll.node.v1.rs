@@ -656,9 +656,13 @@ pub struct Terminal {
     #[prost(uint32, tag = "3")]
     pub columns: u32,
 }
-/// Connects to the port on which the instance listens.
+/// Connects to a port of the instance.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct InstancePort {}
+pub struct InstancePort {
+    /// 0 for the main one. Only an instance with a network identity has others.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+}
 /// A message of a stream, in either direction. crates/streams has the format of frames and the rules for credit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StreamPiece {

@@ -174,7 +174,7 @@ fn redis_answers_through_a_local_port(platform: &Platform) {
 }
 
 /// The port that `atoll forward` prints.
-fn port_of(child: &mut Child) -> String {
+pub(super) fn port_of(child: &mut Child) -> String {
     let mut line = String::new();
     BufReader::<ChildStdout>::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     line.trim().strip_prefix("127.0.0.1:").unwrap_or_else(|| panic!("no address: {line}")).to_owned()
@@ -220,7 +220,7 @@ fn uses_are_in_the_audit_log(platform: &Platform) {
     assert!(!details().any(|detail| detail.contains("correct-horse")));
 }
 
-fn start(atoll: &Atoll, words: &[&str]) -> Child {
+pub(super) fn start(atoll: &Atoll, words: &[&str]) -> Child {
     let mut command = atoll.command();
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
 }

@@ -8,6 +8,7 @@ use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
+use std::io::{Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::Command;
@@ -106,7 +107,7 @@ check = [{ kind = "tcp", grace = "5m" }]
 /// The name of a row in the manual, and a function that panics unless the runtime can do that.
 type Case = (&'static str, fn(&Runtime));
 
-const CASES: [Case; 21] = [
+const CASES: [Case; 22] = [
     ("visitors", |runtime| assert_eq!(runtime.visit("probe"), "198.18.0.3")),
     ("exec", |runtime| {
         let script = "busybox cat; ./probe tcp 127.0.0.1:9003; echo failure >&2; exit 9";
@@ -125,6 +126,22 @@ const CASES: [Case; 21] = [
         let by_address = format!("tcp {}:9000", runtime.sh("web", "echo $ATOLL_ADDRESS"));
         runtime.call("client", &["tcp web:9000", "tcp web:9002", &by_address]);
         assert!(runtime.sh("client", "! ./probe connect web:9003 2>&1").contains("refused"));
+    }),
+    ("forward", |runtime| {
+        for (port, is_open) in
+            [("0", true), ("0:8080", true), ("0:9000", true), ("0:9002", true), ("0:9004", false)]
+        {
+            let mut forward = super::exec::start(&runtime.platform.atoll(), &["forward", "probe/web", port]);
+            let address = format!("127.0.0.1:{}", super::exec::port_of(&mut forward));
+            let mut connection = std::net::TcpStream::connect(address).unwrap();
+            connection.set_read_timeout(Some(TIMEOUT)).unwrap();
+            let mut response = String::new();
+            let result = connection
+                .write_all(b"GET / HTTP/1.0\r\n\r\n")
+                .and_then(|()| connection.read_to_string(&mut response));
+            forward.kill().and_then(|()| forward.wait()).unwrap();
+            assert_eq!(response.contains("200"), is_open, "{port}: {result:?} {response}");
+        }
     }),
     ("UDP", |runtime| {
         runtime.call("client", &["udp web:9001"]);

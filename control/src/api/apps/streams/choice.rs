@@ -5,6 +5,8 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Placement, Revision};
 use crate::state::world::InstanceState;
 use atoll_model::{ClusterName, Protocol};
+use atoll_wire::node::InstancePort;
+use std::num::NonZeroU16;
 
 /// The named instance, or else the healthy one that is there longest: a client that connects often then gets the same.
 /// A service's only instance may also fail its checks, which is when people need to look into it.
@@ -43,11 +45,19 @@ pub(super) fn choose(
     })
 }
 
-/// Refuses a service that listens on no port.
-pub(super) fn check_port(api: &Api, placement: &Placement) -> Result<(), Problem> {
-    let revision = api.store.get::<Revision>(RevisionKey(&placement.cluster, &placement.revision));
-    let protocol = revision.map(|revision| revision.spec.protocol);
-    if let Some(protocol) = protocol.filter(|protocol| !protocol.accepts_connections()) {
+/// The port to connect to. Only an instance with a network identity has others than its main one, which it may lack.
+pub(super) fn port(
+    api: &Api,
+    placement: &Placement,
+    number: Option<NonZeroU16>,
+) -> Result<InstancePort, Problem> {
+    let spec =
+        api.store.get::<Revision>(RevisionKey(&placement.cluster, &placement.revision)).map(|it| it.spec);
+    if let Some(number) = number.filter(|_| spec.as_ref().is_some_and(|spec| spec.network_identity)) {
+        return Ok(InstancePort { number: number.get().into() });
+    }
+    if let Some(protocol) = spec.map(|spec| spec.protocol).filter(|protocol| !protocol.accepts_connections())
+    {
         let ClusterName { app, service, .. } = &placement.cluster;
         let why = match protocol {
             Protocol::Udp => "takes datagrams only: its manifest says `protocol = \"udp\"`",
@@ -55,7 +65,7 @@ pub(super) fn check_port(api: &Api, placement: &Placement) -> Result<(), Problem
         };
         return Err(Problem::conflict("no-port", "There is no port", format!("{app}/{service} {why}")));
     }
-    Ok(())
+    Ok(InstancePort::default())
 }
 
 #[cfg(test)]
