@@ -104,7 +104,10 @@ fn find_instance(snapshot: &Snapshot, org: &OrgName, region: &RegionName, key: &
         if let Some(endpoint) =
             snapshot.endpoints.get(name).and_then(|endpoints| endpoints.all.iter().find(matches))
         {
-            let instance = format!("{}.{region}.{service}.{app}.internal", endpoint.hostname);
+            let instance = match endpoint.has_service_address && address.is_err() {
+                true => format!("{service}.{app}.internal"),
+                false => format!("{}.{region}.{service}.{app}.internal", endpoint.hostname),
+            };
             return ServiceLookup { instance, ..ServiceLookup::default() };
         }
         regions.extend(cluster.regions.iter().filter(|other| *other != region));
@@ -116,12 +119,12 @@ fn find_instance(snapshot: &Snapshot, org: &OrgName, region: &RegionName, key: &
 fn of_region(snapshot: &Snapshot, cluster: &Cluster, selector: &InstanceSelector) -> ServiceLookup {
     let all = snapshot.endpoints.get(&cluster.to.text).map_or(&[][..], |endpoints| &endpoints.all);
     if let Some(hostname) = &selector.hostname {
-        let exists = all.iter().any(|endpoint| *endpoint.hostname == **hostname);
-        return if exists {
-            ServiceLookup { healthy: true, ..described(cluster) }
-        } else {
-            ServiceLookup::default()
-        };
+        let named = all.iter().find(|endpoint| *endpoint.hostname == **hostname);
+        return named.map_or_else(ServiceLookup::default, |endpoint| ServiceLookup {
+            healthy: true,
+            has_service_address: endpoint.has_service_address,
+            ..described(cluster)
+        });
     }
     let hostnames: BTreeSet<&str> = all.iter().map(|endpoint| &*endpoint.hostname).collect();
     ServiceLookup {

@@ -305,6 +305,7 @@ fn endpoint_of(endpoint: placed::Endpoint) -> Option<Endpoint> {
         shared_port: endpoint.shared_port.map_or(0, |port| port.get().into()),
         revision: endpoint.revision.to_string(),
         hostname: endpoint.hostname.to_string(),
+        has_service_address: endpoint.has_service_address,
         asleep: endpoint.asleep,
         zone: endpoint.zone.to_string(),
         ..Endpoint::default()
@@ -326,6 +327,7 @@ mod tests {
         let host = key.split('/').next().unwrap().to_owned();
         let placement = InstancePlacement {
             hostname: String::new(),
+            has_service_address: false,
             cluster: cluster.to_owned(),
             host: host.clone(),
             revision: String::new(),

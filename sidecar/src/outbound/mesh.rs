@@ -4,7 +4,7 @@
 mod lookup;
 mod ports;
 
-pub(crate) use lookup::ServicePort;
+pub(crate) use lookup::{ServicePort, ServiceStatus};
 
 use super::gateways::Gateways;
 use atoll_identity::Identity;
@@ -273,6 +273,7 @@ fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {
         key: key.into(),
         revision: revision.into(),
         hostname: told.hostname.as_str().into(),
+        has_service_address: told.has_service_address,
         address: told.address.parse().ok()?,
         shared_port: u16::try_from(told.shared_port).ok().and_then(std::num::NonZero::new),
         state,

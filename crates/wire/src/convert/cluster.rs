@@ -55,7 +55,14 @@ impl TryFrom<record::Placement> for InstancePlacement {
         let volumes = body.spec.map(|spec| spec.volume_set).unwrap_or_default();
         let hostname =
             [body.hostname, volumes].into_iter().find(|id| !id.is_empty()).unwrap_or(body.instance);
-        Ok(Self { cluster: body.cluster, host: body.host, revision: body.revision, hostname, drains })
+        Ok(Self {
+            cluster: body.cluster,
+            host: body.host,
+            revision: body.revision,
+            hostname,
+            has_service_address: body.has_service_address,
+            drains,
+        })
     }
 }
 

@@ -246,6 +246,9 @@ pub struct ServiceLookup {
     /// Whether the platform does not run it, so that it has no sidecars.
     #[prost(bool, tag = "8")]
     pub external: bool,
+    /// Only if one instance is asked about: as in `Endpoint`.
+    #[prost(bool, tag = "9")]
+    pub has_service_address: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -271,6 +274,9 @@ pub struct Endpoint {
     /// As in `Instance`.
     #[prost(uint32, tag = "8")]
     pub shared_port: u32,
+    /// Whether the service's address is its own.
+    #[prost(bool, tag = "9")]
+    pub has_service_address: bool,
 }
 /// Nested message and enum types in `Endpoint`.
 pub mod endpoint {

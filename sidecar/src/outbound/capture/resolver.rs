@@ -3,6 +3,7 @@
 use super::addresses::Target;
 use super::{CapturedNetwork, DNS_PORT};
 use crate::outbound::http::egress::{NamePolicy, resolve};
+use crate::outbound::mesh::ServiceStatus;
 use crate::outbound::names::MeshName;
 use atoll_model::{InstanceId, Reason};
 use atoll_stats::connections::LinkProtocol;
@@ -150,8 +151,13 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
                 return Some(Resolution::Own(vec![Ipv4Addr::LOCALHOST]));
             }
             _ => {
-                let found = caller.mesh.lookup(&name).await;
-                found.map(|found| found.map(|_| Resolution::Virtual(Target::Service(name.clone()))))
+                let resolution = |status: ServiceStatus| {
+                    // An instance must have one address by all of its names, or its peers take it for two.
+                    let is_service = status.has_service_address && network.identity.is_some();
+                    let name = if is_service { name.cluster.clone().into() } else { name.clone() };
+                    Resolution::Virtual(Target::Service(name))
+                };
+                caller.mesh.lookup(&name).await.map(|found| found.map(resolution))
             }
         };
         match found {

@@ -7,7 +7,6 @@ use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{Body, ClusterRules, Destination, Downstream, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
-use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
 use atoll_wire::record::NamedPort;
 use atoll_wire::sidecar::ServiceLookup;
@@ -38,6 +37,8 @@ pub(crate) struct ServiceStatus {
     /// Whether any of the instances that it stands for is healthy.
     pub(crate) is_healthy: bool,
     pub(super) is_external: bool,
+    /// Whether the name is that of one instance, whose address is its service's.
+    pub(crate) has_service_address: bool,
 }
 
 /// A port of a name that exists.
@@ -98,7 +99,12 @@ impl Mesh {
         }
         let found = self.ask_gateway(name).await.map(|said| {
             let ports = ServicePorts::new(&said.protocol, said.port, &said.ports)?;
-            Some(ServiceStatus { ports, is_healthy: said.healthy, is_external: said.external })
+            Some(ServiceStatus {
+                ports,
+                is_healthy: said.healthy,
+                is_external: said.external,
+                has_service_address: said.has_service_address,
+            })
         });
         // Names that don't exist must not use up what the host looks up.
         if !matches!(found, Ok(None)) {
@@ -110,15 +116,20 @@ impl Mesh {
     fn lookup_near(&self, name: &MeshName) -> Option<ServiceStatus> {
         let called = self.called.borrow();
         let called = called.get(&name.cluster)?;
-        let any = |wanted: &dyn Fn(&Endpoint) -> bool| called.endpoints.all.iter().any(wanted);
-        let is_healthy = match &name.selector {
+        let mut endpoints = called.endpoints.all.iter();
+        let (is_healthy, has_service_address) = match &name.selector {
             Some(selector) if !self.is_near(selector) => return None,
             Some(InstanceSelector { hostname: Some(hostname), .. }) => {
-                any(&|endpoint| *endpoint.hostname == **hostname).then_some(true)?
+                (true, endpoints.find(|endpoint| *endpoint.hostname == **hostname)?.has_service_address)
             }
-            _ => any(&|endpoint| endpoint.state == EndpointState::Healthy),
+            _ => (endpoints.any(|endpoint| endpoint.state == EndpointState::Healthy), false),
         };
-        Some(ServiceStatus { ports: called.ports.clone()?, is_healthy, is_external: false })
+        Some(ServiceStatus {
+            ports: called.ports.clone()?,
+            is_healthy,
+            is_external: false,
+            has_service_address,
+        })
     }
 
     /// The names of the instances that a name stands for, and their main port; `None` if there is no such name. Regions

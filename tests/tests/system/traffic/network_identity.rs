@@ -150,6 +150,17 @@ fn a_single_instance_has_its_service_s_address_until_the_service_grows() {
     assert_eq!(within("queue", "tcp('web', 3000).split()[0]"), address);
     let _restarted = platform.atoll().run(&["restart", "shop/queue"]).expect_code(0);
     assert_eq!(within("queue", "socket.gethostname(), own"), format!("queue {address}"));
+    let name = within("queue", "os.environ['ATOLL_HOSTNAME']");
+    for (service, name) in [("queue", &*name), ("web", &name), ("web", name.split('.').next().unwrap())] {
+        assert_eq!(
+            within(service, &format!("socket.gethostbyname('{name}')")),
+            address,
+            "{name} at {service}"
+        );
+    }
+    // Once it has called the service, its sidecar no longer asks a gateway.
+    let after_call = format!("tcp('{name}', 4000).split()[1], socket.gethostbyname('{name}')");
+    assert_eq!(within("web", &after_call), format!("{address} {address}"));
 
     deploy_with(2);
     let answering = format!("{{tcp('{address}', 4000).split()[1] for _ in range(40)}}");
