@@ -1,5 +1,5 @@
-//! Asks the kernel's `sock_diag` for the UDP sockets at a port. Unlike `/proc`, it shows their options, and leaves out
-//! the sockets of flows, which can be thousands.
+//! Asks the kernel's `sock_diag` for the sockets that listen at a port. Unlike `/proc`, it shows their options, and
+//! leaves out the sockets of connections and flows, which can be thousands.
 
 use super::netlink::{IPV4, IPV6, attributes, dump};
 use std::io;
@@ -7,9 +7,6 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const IPPROTO_UDP: u8 = 17;
-/// The mask for `TCP_CLOSE`, which is the state of a UDP socket without a peer.
-const UNCONNECTED: u32 = 1 << 7;
 const INET_DIAG_SKV6ONLY: u16 = 11;
 /// The sizes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID_BYTES: usize = 48;
@@ -20,9 +17,24 @@ const DEVICE_OFFSET: usize = 40;
 /// The index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
-/// A UDP socket without a peer, and the options that limit what it receives.
+/// A transport protocol, as the kernel's tables of sockets know it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Transport {
+    /// Its file in `/proc/net`.
+    pub name: &'static str,
+    number: u8,
+    /// The state of a socket that receives from any peer.
+    pub listening_state: u8,
+}
+
+/// The state is `TCP_LISTEN`.
+pub(super) const TCP: Transport = Transport { name: "tcp", number: 6, listening_state: 10 };
+/// The state is `TCP_CLOSE`: a connected socket receives only its peer's datagrams.
+pub(super) const UDP: Transport = Transport { name: "udp", number: 17, listening_state: 7 };
+
+/// A socket without a peer, and the options that limit what it receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct UdpListener {
+pub(super) struct Listener {
     pub address: IpAddr,
     /// Whether it has `IPV6_V6ONLY`.
     pub is_ipv6_only: bool,
@@ -30,7 +42,7 @@ pub(super) struct UdpListener {
     pub is_loopback_only: bool,
 }
 
-impl UdpListener {
+impl Listener {
     /// A socket with the kernel's default options.
     pub(super) const fn at(address: IpAddr) -> Self {
         Self { address, is_ipv6_only: false, is_loopback_only: false }
@@ -50,13 +62,14 @@ impl UdpListener {
     }
 }
 
-/// Fails if the kernel lacks `udp_diag`.
-pub(super) fn udp_listeners(socket: &OwnedFd, port: u16) -> io::Result<Vec<UdpListener>> {
+/// Fails if the kernel lacks `tcp_diag` or `udp_diag`.
+pub(super) fn listeners(socket: &OwnedFd, transport: Transport, port: u16) -> io::Result<Vec<Listener>> {
     let mut listeners = Vec::new();
     for family in [IPV4, IPV6] {
-        let header = [[family, IPPROTO_UDP, 0, 0], UNCONNECTED.to_ne_bytes()].concat();
+        let header =
+            [[family, transport.number, 0, 0], (1u32 << transport.listening_state).to_ne_bytes()].concat();
         let request = [&header[..], &port.to_be_bytes(), &[0; ID_BYTES - 2]].concat();
-        dump(socket, SOCK_DIAG_BY_FAMILY, &request, |body| listeners.extend(UdpListener::parse(body)))?;
+        dump(socket, SOCK_DIAG_BY_FAMILY, &request, |body| listeners.extend(Listener::parse(body)))?;
     }
     Ok(listeners)
 }
@@ -73,8 +86,8 @@ mod tests {
     }
 
     /// Other processes may have the same port at other addresses.
-    fn listeners_at(address: IpAddr, port: u16) -> Vec<UdpListener> {
-        let listeners = udp_listeners(&SocketKind::Diag.make().unwrap(), port).unwrap();
+    fn listeners_at(address: IpAddr, port: u16) -> Vec<Listener> {
+        let listeners = listeners(&SocketKind::Diag.make().unwrap(), UDP, port).unwrap();
         listeners.into_iter().filter(|listener| listener.address == address).collect()
     }
 
@@ -95,8 +108,7 @@ mod tests {
             }
             socket.bind_device(is_loopback_only.then_some(b"lo")).unwrap();
             socket.bind(&address.into()).unwrap();
-            let expected =
-                UdpListener { address: address.ip().to_canonical(), is_ipv6_only, is_loopback_only };
+            let expected = Listener { address: address.ip().to_canonical(), is_ipv6_only, is_loopback_only };
             assert_eq!(listeners_at(expected.address, port_of(&socket)), [expected]);
         }
     }
@@ -113,6 +125,23 @@ mod tests {
         }));
         sockets[..100].iter().for_each(|socket| socket.connect(&address.into()).unwrap());
         assert_eq!(listeners_at(address.ip(), address.port()).len(), 200);
+    }
+
+    #[test]
+    fn a_tcp_port_has_a_listener_only_while_it_accepts() {
+        let address = IpAddr::from([127, 0, 0, 9]);
+        let server = std::net::TcpListener::bind((address, 0)).unwrap();
+        let port = server.local_addr().unwrap().port();
+        let _other_port = std::net::TcpListener::bind((address, 0)).unwrap();
+        let _connection = (std::net::TcpStream::connect((address, port)).unwrap(), server.accept().unwrap());
+        let count = || {
+            let all = listeners(&SocketKind::Diag.make().unwrap(), TCP, port).unwrap();
+            all.iter().filter(|listener| listener.address == address).count()
+        };
+        assert_eq!(count(), 1);
+        // A process that another test is starting may hold a copy of the descriptor.
+        socket2::SockRef::from(&server).shutdown(std::net::Shutdown::Read).unwrap();
+        assert_eq!(count(), 0);
     }
 
     #[test]

@@ -1,12 +1,9 @@
 //! Reads a namespace's listening sockets, where no handshake can tell.
 
-use super::socket_diag::{self, UdpListener};
+use super::socket_diag::{self, Listener, TCP, Transport, UDP};
 use super::{NetworkNamespace, SocketKind};
 use std::net::{IpAddr, Ipv4Addr};
 
-const TCP_LISTEN: &str = "0A";
-/// The state of a UDP socket without a peer. A connected one receives only that peer's datagrams.
-const UDP_UNCONNECTED: &str = "07";
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The addresses at which a UDP port receives the mesh's datagrams. Those use IPv4, and go to the instance's address or
@@ -25,11 +22,11 @@ impl PortBinding {
     /// The binding of a port in the text of `/proc/net/udp` and `udp6`, which does not show the sockets' options.
     #[must_use]
     pub fn in_table(table: &str, own: Ipv4Addr, port: u16) -> Self {
-        Self::of(&listeners_in(table, port), Some(own))
+        Self::of(&listeners_in(table, UDP, port), Some(own))
     }
 
-    fn of(listeners: &[UdpListener], own: Option<Ipv4Addr>) -> Self {
-        let is_open = |listener: &UdpListener| {
+    fn of(listeners: &[Listener], own: Option<Ipv4Addr>) -> Self {
+        let is_open = |listener: &Listener| {
             let has_address =
                 listener.address.is_unspecified() || own.is_some_and(|own| listener.address == own);
             // Datagrams for the instance's own address arrive at `eth0`.
@@ -47,35 +44,35 @@ impl NetworkNamespace {
     /// The binding of a UDP port. `own` is the instance's address, if it has a network identity.
     #[must_use]
     pub fn udp_binding(&self, own: Option<Ipv4Addr>, port: u16) -> PortBinding {
-        let listeners =
-            self.socket_of(SocketKind::Diag).and_then(|socket| socket_diag::udp_listeners(&socket, port));
-        PortBinding::of(&listeners.unwrap_or_else(|_| listeners_in(&self.table("udp"), port)), own)
+        PortBinding::of(&self.listeners(UDP, port), own)
     }
 
     /// Whether a socket listens at a TCP port, on any address.
     #[must_use]
     pub fn has_tcp_listener(&self, port: u16) -> bool {
-        !local_addresses(&self.table("tcp"), port, TCP_LISTEN).is_empty()
+        !self.listeners(TCP, port).is_empty()
     }
 
-    fn table(&self, protocol: &str) -> String {
-        let read = |suffix| std::fs::read_to_string(format!("/proc/{}/net/{protocol}{suffix}", self.pid));
-        read("").unwrap_or_default() + &read("6").unwrap_or_default()
+    fn listeners(&self, transport: Transport, port: u16) -> Vec<Listener> {
+        let socket = self.socket_of(SocketKind::Diag);
+        socket.and_then(|socket| socket_diag::listeners(&socket, transport, port)).unwrap_or_else(|_| {
+            let read = |suffix| {
+                std::fs::read_to_string(format!("/proc/{}/net/{}{suffix}", self.pid, transport.name))
+                    .unwrap_or_default()
+            };
+            listeners_in(&(read("") + &read("6")), transport, port)
+        })
     }
 }
 
-fn listeners_in(table: &str, port: u16) -> Vec<UdpListener> {
-    local_addresses(table, port, UDP_UNCONNECTED).into_iter().map(UdpListener::at).collect()
-}
-
-fn local_addresses(table: &str, port: u16, state: &str) -> Vec<IpAddr> {
-    let port = format!(":{port:04X}");
-    let address_of = |line: &str| {
+fn listeners_in(table: &str, transport: Transport, port: u16) -> Vec<Listener> {
+    let (port, state) = (format!(":{port:04X}"), format!("{:02X}", transport.listening_state));
+    let listener_of = |line: &str| {
         let mut fields = line.split_whitespace();
         let address = parse_address(fields.nth(1)?.strip_suffix(&port)?)?;
-        (fields.nth(1)? == state).then_some(address)
+        (fields.nth(1)? == state).then_some(Listener::at(address))
     };
-    table.lines().filter_map(address_of).collect()
+    table.lines().filter_map(listener_of).collect()
 }
 
 /// The kernel prints an address as words of 32 bits, each in the processor's byte order.
