@@ -6,7 +6,11 @@
 use super::{SocketKind, capture, helper};
 use crate::deferred_env::next_command;
 use nix::sched::{CloneFlags, unshare};
-use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
+use rustix::fs::{Mode, OFlags, openat};
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, fsconfig_create, fsmount, fsopen,
+    mount_bind, mount_change,
+};
 use rustix::process::{getegid, geteuid};
 use std::ffi::OsString;
 use std::fs;
@@ -87,9 +91,22 @@ fn create(resolv_conf: &Path) -> io::Result<()> {
     }
     unshare(CloneFlags::CLONE_NEWNET)
         .map_err(|cause| context("cannot create a network namespace", cause.into()))?;
-    // Nobody else is in this network. Where `/proc/sys` is read-only, ports below 1024 stay root's.
-    let _read_only = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0").is_err();
+    // Programs that need no such port must still start.
+    let _privileged = allow_low_ports().is_err();
     use_resolver(resolv_conf)
+}
+
+/// Lets any user bind ports below 1024, since nobody else is in this network.
+fn allow_low_ports() -> io::Result<()> {
+    const SYSCTL: &str = "sys/net/ipv4/ip_unprivileged_port_start";
+    fs::write(Path::new("/proc").join(SYSCTL), "0").or_else(|_| {
+        // On a server that is itself a container, `/proc/sys` is read-only. This mount is attached nowhere.
+        let procfs = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
+        fsconfig_create(&procfs)?;
+        let root = fsmount(&procfs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+        fs::File::from(openat(&root, SYSCTL, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?)
+            .write_all(b"0")
+    })
 }
 
 fn use_resolver(resolv_conf: &Path) -> io::Result<()> {
