@@ -8,7 +8,7 @@ use crate::commands::deploy::database_versions::version_in;
 use crate::commands::remote_database::RemoteDatabase;
 use crate::commands::remote_database::scripts::SPACE_GUARD;
 use crate::commands::{api_to_change, backups, deploy, restart, rollback, support};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format, terminal};
 use atoll_api_types::apps::ServiceView;
 use serde_json::json;
@@ -143,10 +143,13 @@ impl Upgrade<'_> {
             "close {remote} to its clients while its data goes from version {present} to {next}"
         ))?;
         deploy::prepare(&deploy, &self.global).await.map_err(|failure| {
-            failure.details([format!(
-                "{remote} is unchanged. An upgrade deploys only the database: deploy the manifest's other changes \
-                 first, with version {present}"
-            )])
+            let is_refusal = matches!(failure.exit, Exit::Usage | Exit::Failed);
+            let advice = is_refusal.then(|| {
+                format!(
+                    "an upgrade deploys only the database: deploy the manifest's other changes first, with version {present}"
+                )
+            });
+            failure.details([format!("{remote} is unchanged")].into_iter().chain(advice))
         })?;
         let revision = self.revision().await?.to_string();
         self.back_up().await?;
