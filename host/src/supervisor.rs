@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use sidecar::Sidecar;
 pub(crate) use sleep::{Demand, Sleep};
 use std::time::Duration;
-pub(crate) use view::{State, View};
+pub(crate) use view::{State, View, describe};
 
 /// Milliseconds on a monotonic clock.
 pub(crate) type Millis = u64;

@@ -18,7 +18,7 @@ use crate::process::{ExitInfo, Process};
 use crate::procfs;
 use crate::state::InstanceRecord;
 use crate::streams::Isolation;
-use crate::supervisor::{Event, Exit, State, View};
+use crate::supervisor::{Event, Exit, State, View, describe};
 use crate::systemd;
 use atoll_model::{ClusterName, Protocol};
 use atoll_process::clock;
@@ -288,12 +288,21 @@ impl Instance {
             let start_error = format!("the restored dump, which is not scrubbed, can't be removed: {cause}");
             return Event::Exited { exit: Exit { status: -1, start_error, ..exit }, port_taken };
         }
+        let exit = self.recorded_exit(exit).await;
+        if stop_until.is_none() && !self.saved.is_job {
+            self.append_output(format!("atoll: the program {}\n", describe(&exit))).await;
+        }
+        Event::Exited { exit, port_taken }
+    }
+
+    /// Completes an exit with what its recorder has seen, if the program has one.
+    async fn recorded_exit(&mut self, exit: Exit) -> Exit {
         if self.exit_recorder().is_none() {
-            return Event::Exited { exit, port_taken };
+            return exit;
         }
         self.program.ended_in_shutdown = !self.saved.is_job && systemd::is_shutting_down().await;
         let (folder, unrecorded) = (self.folder.clone(), exit.clone());
         let recorded = tokio::task::spawn_blocking(move || exit_record::as_recorded(&folder, exit)).await;
-        Event::Exited { exit: recorded.unwrap_or(unrecorded), port_taken }
+        recorded.unwrap_or(unrecorded)
     }
 }

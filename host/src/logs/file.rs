@@ -4,7 +4,7 @@ use super::times::{Times, TimesFile};
 use rustix::fs::FallocateFlags;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -107,9 +107,16 @@ impl LogFile {
         &self.path
     }
 
-    /// Adds a line of the host's own. Blocks.
+    /// Adds a line of the host's own, and first ends the program's last one. Blocks.
     pub(crate) fn append(&self, line: &str) -> io::Result<()> {
-        OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?.write_all(line.as_bytes())
+        let mut file =
+            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.path)?;
+        let mut last = *b"\n";
+        if let Some(offset) = file.metadata()?.len().checked_sub(1) {
+            file.read_at(&mut last, offset)?;
+        }
+        let separator = if last == *b"\n" { "" } else { "\n" };
+        file.write_all(format!("{separator}{line}").as_bytes())
     }
 
     pub(super) fn bytes_max(&self) -> u64 {

@@ -151,7 +151,8 @@ impl Supervisor {
     }
 }
 
-fn describe(exit: &Exit) -> String {
+/// How a program has ended, without a subject.
+pub(crate) fn describe(exit: &Exit) -> String {
     if !exit.start_error.is_empty() {
         exit.start_error.clone()
     } else if exit.signal != 0 {

@@ -21,7 +21,7 @@ fn a_completed_program_runs_again_only_as_a_new_instance() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     platform.set("cdg1-host", "host", "stop_instances_on_exit", "false");
     platform.restart("cdg1-host", Signal::KILL);
-    let script = "until [ -e end ]; do sleep 0.1; done; rm fail && exit 3; true";
+    let script = "until [ -e end ]; do sleep 0.1; done; rm fail && printf lost && exit 3; true";
     let folder = platform.manifest("load", &manifest("load", "on-failure", script));
     let starts = || fs::read(folder.join("starts")).unwrap().len();
     let instance = || platform.instances("load").pop().unwrap_or(Value::Null);
@@ -32,6 +32,8 @@ fn a_completed_program_runs_again_only_as_a_new_instance() {
     assert_eq!(starts(), 2);
     let status = platform.atoll().run(&["status", "load"]).expect_code(0).stdout;
     assert!(status.contains("completed"), "{status}");
+    let logs = platform.atoll().run(&["logs", "load"]).expect_code(0).stdout;
+    assert!(logs.contains("lost\n") && logs.contains("atoll: the program exited with status 3\n"), "{logs}");
 
     // The next instance exits while its node is down.
     fs::remove_file(folder.join("end")).unwrap();
