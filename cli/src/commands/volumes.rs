@@ -132,8 +132,8 @@ pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
     }
     if siblings().any(is_elsewhere) && siblings().any(is_peer) {
         out::note(
-            "warning: in another region, an instance has another `$ATOLL_ADDRESS` and `$ATOLL_HOSTNAME`. If the service's \
-             instances know each other by those, introduce them again, as with CLUSTER MEET in Redis",
+            "warning: in another region, an instance has another `$ATOLL_ADDRESS`. If the service's instances know each \
+             other by address, introduce them again, as with CLUSTER MEET in Redis",
         );
     }
     let is_replaced = |old: &&VolumesView| old.state == VolumeState::Replaced && old.service == new.service;

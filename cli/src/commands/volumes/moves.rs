@@ -138,10 +138,6 @@ pub(in crate::commands) fn conclude(all: &[VolumeMoveView]) -> Outcome {
         out::note(&out::harmless(&format!(
             "note: {cluster} runs in {region} in place of {listed}; change that in its atoll.toml, so that its jobs follow"
         )));
-        out::note(
-            "warning: `$ATOLL_HOSTNAME` has the region in it, so the former name no longer resolves. Peers that have \
-             stored it need the new one",
-        );
     }
     let failed = all.iter().filter(|now| now.is_over() && now.state != MoveState::Done);
     let lines: Vec<String> = failed

@@ -151,13 +151,16 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
                 return Some(Resolution::Own(vec![Ipv4Addr::LOCALHOST]));
             }
             _ => {
-                let resolution = |status: ServiceStatus| {
+                let resolution = |(name, status): (MeshName, ServiceStatus)| {
                     // An instance must have one address by all of its names, or its peers take it for two.
                     let is_service = status.has_service_address && network.identity.is_some();
-                    let name = if is_service { name.cluster.clone().into() } else { name.clone() };
+                    let name = if is_service { name.cluster.into() } else { name };
                     Resolution::Virtual(Target::Service(name))
                 };
-                caller.mesh.lookup(&name).await.map(|found| found.map(resolution))
+                match caller.mesh.lookup(&name).await {
+                    Ok(None) => Ok(caller.mesh.lookup_moved(&name).await.map(resolution)),
+                    found => found.map(|found| found.map(|status| resolution((name.clone(), status)))),
+                }
             }
         };
         match found {

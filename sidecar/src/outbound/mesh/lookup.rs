@@ -2,7 +2,7 @@
 
 use super::Mesh;
 use crate::outbound::names::{CallTarget, MeshName};
-use atoll_model::{ClusterName, Hop, InstanceSelector, Protocol, Reason};
+use atoll_model::{ClusterName, Hop, InstanceSelector, ObjectId, Protocol, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{Body, ClusterRules, Destination, Downstream, UpstreamRequest};
@@ -111,6 +111,25 @@ impl Mesh {
             self.called(&name.cluster);
         }
         found.or_else(|reply| near.map(Some).ok_or(reply))
+    }
+
+    /// Finds the instance that has taken the volumes of a name to another region. Its peers may have stored that name.
+    pub(crate) async fn lookup_moved(&self, name: &MeshName) -> Option<(MeshName, ServiceStatus)> {
+        let former = name.selector.as_ref()?;
+        let _volumes: ObjectId = former.hostname.as_ref()?.parse().ok()?;
+        let service = self.ask_gateway(&name.cluster.clone().into()).await.ok()?;
+        let in_region = async |region: &String| {
+            let region = region.parse().ok().filter(|region| *region != former.region)?;
+            let name = name.with(InstanceSelector { region, ..former.clone() });
+            let status = self.lookup(&name).await.ok()??;
+            Some((name, status))
+        };
+        let mut searches = FuturesUnordered::from_iter(service.regions.iter().map(in_region));
+        loop {
+            if let Some(found) = searches.next().await? {
+                return Some(found);
+            }
+        }
     }
 
     fn lookup_near(&self, name: &MeshName) -> Option<ServiceStatus> {

@@ -170,6 +170,26 @@ fn a_single_instance_has_its_service_s_address_until_the_service_grows() {
 }
 
 #[test]
+fn a_hostname_follows_its_volume_to_another_region() {
+    require!("basics", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let db = "port = 5432\nprotocol = 'tcp'\nvolume = [{ name = 'data' }]";
+    deploy(&platform, "shop", &[("web", ":3000", "port = 3000"), ("db", ":5432", db)], "");
+    let within =
+        |service: &str, expression: &str| evaluate(&platform, &format!("shop/{service}"), expression);
+    let (name, address) = (within("db", "os.environ['ATOLL_HOSTNAME']"), within("db", "own"));
+    let volumes = name.split('.').next().unwrap();
+    let _moved = platform.atoll().run(&["volumes", "move", volumes, "--to", "was"]).expect_code(0);
+    assert_eq!(within("db", "os.environ['ATOLL_HOSTNAME']"), name.replace(".cdg.", ".was."));
+    let by_former_name = format!("socket.gethostbyname('{name}'), tcp('{name}', 5432).split()[1]");
+    for service in ["web", "db"] {
+        wait_until("the former name leads to the instance", SOON, || {
+            within(service, &by_former_name) == format!("{address} {address}")
+        });
+    }
+}
+
+#[test]
 fn undeclared_ports_are_open_only_to_allowed_siblings() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg"]));
