@@ -26,6 +26,7 @@ mod probe;
 mod pull;
 mod seed;
 mod session;
+mod session_input;
 mod spec;
 mod unpacking;
 pub(crate) mod user_ranges;

@@ -1,24 +1,40 @@
-//! Ends the processes that podman keeps for a finished command.
-//!
-//! Its monitor, conmon, forks a child that sleeps for `exit_command_delay` and then removes the command's record. The API
-//! can't shorten that delay, so frequent health checks would pile up processes. A signal that the child handles ends its
-//! sleep. If anything differs from this, the processes end after the delay.
+//! Conmon, podman's monitor of a command in a container.
 
 use atoll_process::Stat;
 use atoll_process::stat::pids;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs;
+use std::fs::{self, DirEntry, File, OpenOptions};
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 /// Time for conmon to fork after it has reported the command's status.
 const FORK_DELAY: Duration = Duration::from_millis(250);
 
 /// Lets podman remove the command with this id soon. Its status can't be read afterwards.
+///
+/// Conmon forks a child that sleeps for `exit_command_delay` and then removes the command's record. The API can't
+/// shorten that delay, so frequent health checks would pile up processes. A signal that the child handles ends its sleep.
+/// If anything differs from this, the processes end after the delay.
 pub(super) fn release(id: String) {
     tokio::spawn(async move {
         tokio::time::sleep(FORK_DELAY).await;
         tokio::task::spawn_blocking(move || wake_cleanup(&id));
     });
+}
+
+/// Opens the pipe through which conmon writes to the standard input of a running command. It is taken from conmon, since
+/// the command chooses its own descriptors. Blocks.
+pub(super) fn open_input(pid: u32, id: &str) -> Option<File> {
+    let monitor = Stat::of(pid).map(|stat| stat.parent).filter(|parent| is_monitor_of(*parent, id))?;
+    let input = fs::read_link(format!("/proc/{pid}/fd/0")).ok()?;
+    // The mode of a descriptor's link says how it was opened.
+    let is_write_end = |link: &DirEntry| {
+        link.metadata().is_ok_and(|link| link.mode() & 0o600 == 0o200)
+            && fs::read_link(link.path()).is_ok_and(|target| target == input)
+    };
+    input.to_str().filter(|name| name.starts_with("pipe:"))?;
+    let link = fs::read_dir(format!("/proc/{monitor}/fd")).ok()?.flatten().find(is_write_end)?;
+    OpenOptions::new().write(true).open(link.path()).ok()
 }
 
 fn wake_cleanup(id: &str) {

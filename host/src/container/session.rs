@@ -1,8 +1,9 @@
 //! Runs a command in a container for a client, with its input, its output and perhaps a terminal.
 
 use super::engine::{Engine, EngineError};
-use super::exec;
 use super::frames::Frames;
+use super::session_input::SessionInput;
+use super::{exec, monitor};
 use crate::process::{ExitInfo, SavedProcess};
 use atoll_streams::WindowSize;
 use http::Method;
@@ -11,9 +12,11 @@ use hyper_util::rt::TokioIo;
 use rustix::process::Signal;
 use serde_json::json;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::net::unix::pipe;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +30,10 @@ const PROCESS_EVERY: Duration = Duration::from_millis(50);
 /// large dump has.
 const DETACH_KEYS: &str = "ctrl-^,q,ctrl-_,z,ctrl-\\,j,ctrl-^,x,ctrl-],k,ctrl-_,v";
 
+/// The status with which podman reports a failure of its own.
+const ENGINE_FAILURE: i32 = 125;
+const TRUNCATION_NOTICE: &str = "atoll: the end of the output may be missing, because the command left input unread; give it none, with `</dev/null`\n";
+
 type Connection = TokioIo<Upgraded>;
 
 /// A command that runs in a container. Clones share it.
@@ -35,12 +42,14 @@ pub(crate) struct ExecSession {
     engine: Engine,
     id: String,
     output_ended: CancellationToken,
+    /// Whether the engine may have dropped the end of the output.
+    is_truncated: Arc<AtomicBool>,
     process: Arc<OnceLock<SavedProcess>>,
 }
 
 /// The command's standard streams. With a terminal, all it writes is in `output`.
 pub(crate) struct SessionStreams {
-    pub input: WriteHalf<Connection>,
+    pub input: SessionInput<WriteHalf<Connection>>,
     pub output: DuplexStream,
     pub errors: DuplexStream,
 }
@@ -70,11 +79,19 @@ impl ExecSession {
         let (from, input) = tokio::io::split(engine.upgrade(&format!("/exec/{id}/start"), &start).await?);
         let ((to_output, output), (to_errors, errors)) =
             (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
-        let session = Self { engine, id, output_ended: CancellationToken::new(), process: Arc::default() };
-        tokio::spawn(session.clone().find_process());
-        let ended = session.output_ended.clone().drop_guard();
+        let session = Self {
+            engine,
+            id,
+            output_ended: CancellationToken::new(),
+            is_truncated: Arc::default(),
+            process: Arc::default(),
+        };
+        let input = SessionInput::new(input, tokio::spawn(session.clone().find_input()));
+        let (ended, is_truncated) =
+            (session.output_ended.clone().drop_guard(), Arc::clone(&session.is_truncated));
         tokio::spawn(async move {
-            let _client_or_command_is_gone = demultiplex(from, has_terminal, to_output, to_errors).await;
+            let _client_or_command_is_gone =
+                demultiplex(from, has_terminal, to_output, to_errors, &is_truncated).await;
             drop(ended);
         });
         if let Some(size) = size {
@@ -83,15 +100,21 @@ impl ExecSession {
         Ok((session, SessionStreams { input, output, errors }))
     }
 
+    async fn find_input(self) -> Option<pipe::Sender> {
+        let pid = self.find_process().await?;
+        let file = tokio::task::spawn_blocking(move || monitor::open_input(pid, &self.id)).await.ok()??;
+        pipe::Sender::from_file(file).ok()
+    }
+
     /// The engine starts the command after it has answered.
-    async fn find_process(self) {
-        while let Ok(facts) = exec::ended(&self.engine, &self.id, Instant::now()).await {
+    async fn find_process(&self) -> Option<u32> {
+        loop {
+            let facts = exec::ended(&self.engine, &self.id, Instant::now()).await.ok()?;
             if let Some(process) = exec::process(&facts) {
-                self.process.get_or_init(|| process);
-                return;
+                return Some(self.process.get_or_init(|| process).pid);
             }
             if tokio::time::timeout(PROCESS_EVERY, self.output_ended.cancelled()).await.is_ok() {
-                return;
+                return None;
             }
         }
     }
@@ -126,7 +149,11 @@ impl ExecSession {
         while let Ok(facts) = exec::ended(&self.engine, &self.id, Instant::now() + STATUS_WAIT).await {
             if facts["Running"] != true {
                 let status = facts["ExitCode"].as_i64().and_then(|status| i32::try_from(status).ok());
-                return ExitInfo { status: status.filter(|status| *status >= 0).unwrap_or(126), signal: 0 };
+                let status = match status.filter(|status| *status >= 0).unwrap_or(126) {
+                    0 if self.is_truncated.load(Ordering::Acquire) => ENGINE_FAILURE,
+                    status => status,
+                };
+                return ExitInfo { status, signal: 0 };
             }
             tokio::time::sleep(STATUS_WAIT).await;
         }
@@ -139,6 +166,7 @@ async fn demultiplex(
     has_terminal: bool,
     mut output: DuplexStream,
     mut errors: DuplexStream,
+    is_truncated: &AtomicBool,
 ) -> io::Result<()> {
     if has_terminal {
         return tokio::io::copy(&mut from, &mut output).await.map(drop);
@@ -154,5 +182,17 @@ async fn demultiplex(
             .take(&buffer[..count], |is_error, piece| pieces[usize::from(is_error)].extend_from_slice(piece));
         output.write_all(&pieces[0]).await?;
         errors.write_all(&pieces[1]).await?;
+        if is_attach_error(&pieces[1]) {
+            is_truncated.store(true, Ordering::Release);
+            errors.write_all(TRUNCATION_NOTICE.as_bytes()).await?;
+        }
     }
+}
+
+/// Whether standard error ends with podman's report that its connection to conmon has broken.
+fn is_attach_error(errors: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(
+        errors.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default(),
+    );
+    line.contains("Error: ") && line.contains(" unixpacket @->") && line.contains("/attach: ")
 }

@@ -117,6 +117,11 @@ const CASES: [Case; 22] = [
             output.code == 9 && output.stdout == "input 127.0.0.1\n" && output.stderr.contains("failure"),
             "{output:?}"
         );
+        // Input that the command leaves unread must not cost the end of its output.
+        let mut command = runtime.platform.atoll().command();
+        command.args(["exec", "probe/web", "--", "busybox", "head", "-c", "3000000", "/dev/zero"]);
+        let output = command.stdin(fs::File::open("/dev/zero").unwrap()).output().unwrap();
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 3_000_000), "{:?}", output.stderr);
     }),
     ("names", |runtime| {
         assert_eq!(runtime.sh("web", "busybox hostname"), "web");
