@@ -38,7 +38,9 @@ pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
 pub(crate) use owners::id_in_container;
 pub(crate) use session::ExecSession;
-pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, uploaded_files, volumes};
+pub(crate) use spec::{
+    ContainerEnvironment, Mount, create_mount_points, name, port, secret_files, uploaded_files, volumes,
+};
 
 use crate::config::Config;
 use crate::process::SavedProcess;

@@ -19,6 +19,12 @@ services:
     depends_on: [writer]
     secrets: [token]
     environment: { FILES: /www/new /www/file /etc/setting.conf /run/secrets/token }
+  nested:
+    build: .
+    volumes: ["./site:/site", "media:/site/uploads/media", "./setting.conf:/site/setting.conf:ro"]
+    tmpfs: [/site/cache]
+    depends_on: [writer]
+    environment: { WRITES: /site/cache/new, FILES: /site/uploads/media/new /site/setting.conf /site/cache/new }
   hardened:
     build: .
     user: "70:70"

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 /// Where a container sees the secrets that are files.
 const SECRETS: &str = "/run/secrets";
@@ -90,6 +90,27 @@ pub(crate) fn uploaded_files(mounts: &[FileMount], bundle: &Path) -> io::Result<
         }
     };
     mounts.iter().map(mount).collect()
+}
+
+/// Makes the mount points that lie within an uploaded folder. The engine can't, because that is read-only. Blocks.
+pub(crate) fn create_mount_points(folder: &Mount, mounts: &[Mount], tmpfs: &[String]) -> io::Result<()> {
+    let mounted = mounts.iter().map(|mount| (&mount.target, mount.source.is_file()));
+    for (target, is_file) in mounted.chain(tmpfs.iter().map(|target| (target, false))) {
+        let Ok(inner) = Path::new(target).strip_prefix(&folder.target) else { continue };
+        let (mut path, mut components) = (folder.source.clone(), inner.components().peekable());
+        while let Some(Component::Normal(name)) = components.next() {
+            path.push(name);
+            match fs::symlink_metadata(&path) {
+                Ok(existing) if existing.is_dir() => continue,
+                // The app's links are not followed here: the engine resolves them within the container.
+                Ok(_) => break,
+                Err(_) if is_file && components.peek().is_none() => drop(fs::File::create_new(&path)?),
+                Err(_) => fs::create_dir(&path)?,
+            }
+            fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        }
+    }
+    Ok(())
 }
 
 /// Moves secrets that are files to where the container sees them. `values` has the variables with their paths here.
@@ -257,6 +278,36 @@ mod tests {
         );
         assert_eq!((&root["Init"], &root["ReadonlyRootfs"]), (&json!(true), &json!(false)));
         assert_eq!((&user["CapAdd"], &user["Init"]), (&json!(["NET_BIND_SERVICE"]), &json!(false)));
+    }
+
+    #[test]
+    fn mount_points_are_made_only_within_the_uploaded_folder() {
+        let (top, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (source, file) = (top.path().join("html"), top.path().join("file"));
+        fs::create_dir(&source).unwrap();
+        fs::write(&file, "").unwrap();
+        std::os::unix::fs::symlink(outside.path(), source.join("link")).unwrap();
+        let at = |source: &Path, target: &str| Mount {
+            source: source.into(),
+            target: target.into(),
+            is_writable: false,
+        };
+        let mounts = [
+            at(&source, "/www"),
+            at(&file, "/www/a/b.conf"),
+            at(top.path(), "/www/media"),
+            at(top.path(), "/www/link/x"),
+            at(top.path(), "/www/../escape"),
+            at(top.path(), "/www2/other"),
+        ];
+        create_mount_points(&mounts[0], &mounts, &["/www/a/tmp".to_owned()]).unwrap();
+        assert!(
+            source.join("a/b.conf").is_file()
+                && source.join("a/tmp").is_dir()
+                && source.join("media").is_dir()
+        );
+        let count = |folder: &Path| fs::read_dir(folder).unwrap().count();
+        assert_eq!([&source, top.path(), outside.path()].map(count), [3, 2, 0]);
     }
 
     #[test]

@@ -450,13 +450,19 @@ impl Plan {
         environment.extend(values);
         environment.extend(self.own.clone());
         let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
-        let (wanted, bundle) = (self.spec.container.mounts.clone(), self.folder.join(FILES));
-        let uploaded = tokio::task::spawn_blocking(move || {
-            let mounts = container::uploaded_files(&wanted, &bundle)?;
-            mounts.iter().try_for_each(|mount| give_to_root(mount, root_id)).map(|()| mounts)
+        let (wanted, bundle) = (self.spec.container.clone(), self.folder.join(FILES));
+        let with_uploaded = tokio::task::spawn_blocking(move || {
+            let uploaded = container::uploaded_files(&wanted.mounts, &bundle)?;
+            mounts.extend(uploaded.iter().cloned());
+            for mount in &uploaded {
+                container::create_mount_points(mount, &mounts, &wanted.tmpfs)?;
+                give_to_root(mount, root_id)?;
+            }
+            Ok::<_, std::io::Error>(mounts)
         });
-        let uploaded = uploaded.await.map_err(|cause| cause.to_string())?;
-        mounts.extend(uploaded.map_err(|cause| format!("the files of its mounts can't be read: {cause}"))?);
+        let with_uploaded = with_uploaded.await.map_err(|cause| cause.to_string())?;
+        let mut mounts =
+            with_uploaded.map_err(|cause| format!("the files of its mounts can't be read: {cause}"))?;
         mounts.extend(crate::inspection::mount(&self.spec, &self.folder));
         if self.is_isolated {
             let source = crate::network::write_resolv_conf(&self.folder, &self.cluster.app);

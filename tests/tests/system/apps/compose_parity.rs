@@ -38,7 +38,10 @@ fn compare(fixture: &str) {
     {
         fs::write(folder.join(name), read(source)).unwrap();
     }
-    fs::write(folder.join("setting.conf"), "of the project\n").unwrap();
+    fs::create_dir(folder.join("site")).unwrap();
+    for name in ["setting.conf", "site/index.html"] {
+        fs::write(folder.join(name), "of the project\n").unwrap();
+    }
     let compose = |words: &[&str]| {
         let mut command = Command::new(COMPOSE);
         command
