@@ -5,7 +5,7 @@
 
 mod signals;
 
-use super::diagnosis::diagnose;
+use super::diagnosis::{diagnose, diagnose_start};
 use super::disk;
 use super::engine::{Engine, EngineError};
 use super::frames::Frames;
@@ -91,6 +91,7 @@ impl ContainerShim<'_> {
             }
             Err(error) => {
                 tell(&format!("the container can't be started: {error}"));
+                diagnose_start(&error.to_string()).iter().for_each(|cause| tell(cause));
                 NOT_STARTED
             }
         };

@@ -1,4 +1,4 @@
-//! Names the privilege that a container lacked, from the last lines of its output.
+//! Names what a container lacked, from the last lines of its output or from the error of its start.
 
 /// What programs print about the calls that need a capability, in lower case.
 const CAPABILITIES: &[(&str, &[&str])] = &[
@@ -51,9 +51,31 @@ pub(super) fn diagnose(tail: &str, is_writable: bool) -> Option<String> {
         .then(|| "its command can't be run in its image: check `run`, `entrypoint` and `args`".to_owned())
 }
 
+/// A line for the developer of a container that the OCI runtime has refused to start, if its error shows the cause.
+pub(super) fn diagnose_start(error: &str) -> Option<String> {
+    let lacks = |controller: &&str| {
+        error.contains(&format!("/{controller}."))
+            && error.to_lowercase().contains("no such file or directory")
+    };
+    let controller =
+        ["memory", "cpu", "pids"].into_iter().find(lacks).filter(|_| error.contains("cgroup"))?;
+    Some(format!(
+        "its host can't enforce `resources`, because the cgroup controller `{controller}` is missing there: ask the \
+         operator to enable it, or deploy without that limit"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_cgroup_file_names_its_controller() {
+        let error =
+            "runc create failed: open /sys/fs/cgroup/a.scope/memory.swap.max: no such file or directory";
+        assert!(diagnose_start(error).unwrap().contains("`memory`"));
+        assert_eq!(diagnose_start("exec /app/memory.sh: no such file or directory"), None);
+    }
 
     #[test]
     fn a_refused_call_names_its_capability() {
