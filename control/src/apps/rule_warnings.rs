@@ -1,6 +1,7 @@
 //! Warns of rules that would apply at another time than the code that they belong to, or not at all.
 
 use super::effect::{omits_hosts, standing, standing_hosts, starts_release};
+use super::host_names::protections;
 use super::pending::gives_way;
 use super::{guards, history};
 use crate::state::store::Change;
@@ -57,7 +58,7 @@ pub(crate) fn of_deploy(
         return warnings;
     };
     if omits_hosts(change, org, app) {
-        let omitted = match guards::lacks_any(&standing_hosts(change, org, &stored), &app.hosts) {
+        let omitted = match protections::lacks_any(&standing_hosts(change, org, &stored), &app.hosts) {
             true => "the protections of the manifest that the app does not have yet",
             false => "the manifest's changes of `[[host]]`",
         };
@@ -185,9 +186,9 @@ fn separate_releases(replaced: &[Replacement<'_>]) -> Option<String> {
     ))
 }
 
-/// Warns if a revision that is deployed alone once ran behind guards that are gone.
+/// Warns if a revision that is deployed alone once ran behind protections that are gone.
 pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision) -> Option<String> {
-    former_hosts(change, stored, revision).iter().any(|hosts| guards::lacks_any(&stored.hosts, hosts)).then(|| {
+    former_hosts(change, stored, revision).iter().any(|hosts| protections::lacks_any(&stored.hosts, hosts)).then(|| {
         format!(
             "revision {} came with protections that the app no longer has; to restore them, deploy its manifest",
             revision.number

@@ -548,6 +548,16 @@ async fn the_rollback_of_a_service_does_not_serve_code_without_the_guards_that_i
 }
 
 #[tokio::test]
+async fn the_rollback_of_a_service_warns_of_a_refusing_route_that_is_gone() {
+    let open = |code| services(&[("web", code, true)]);
+    let mut closed = open("1");
+    closed["hosts"] =
+        json!([{ "domains": ["shop.localhost"], "routes": [{ "respond": { "status": 403 } }] }]);
+    let (status, answer) = roll_back(&after([closed, open("2")]).await, json!({ "service": "web" })).await;
+    assert!(status == 202 && answer.to_string().contains("came with protections"), "{answer}");
+}
+
+#[tokio::test]
 async fn a_rollback_that_leaves_protections_behind_says_how_to_go_back() {
     let first = services(&[("web", "1", true), ("login", "1", false)]);
     let mut moved = services(&[("web", "1", true), ("site", "1", true), ("login", "1", false)]);

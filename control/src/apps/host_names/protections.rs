@@ -4,7 +4,7 @@
 use super::{domain_of, standing_specs};
 use crate::apps::effect::{DeployRequest, omits_hosts};
 use crate::apps::public_ports::Side;
-use crate::apps::routes;
+use crate::apps::{guards, routes};
 use crate::state::store::Change;
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
@@ -12,14 +12,25 @@ use atoll_model::{HostSpec, OrgName, ServiceName};
 
 /// Whether a host may keep some clients out, or limit them: by rules, by the edges that serve it, or by routes.
 pub(super) fn is_protected(host: &HostSpec) -> bool {
-    let refuses = |route: &RouteSpec| {
-        !route.matched.clients.is_empty()
-            || route.respond.as_ref().is_some_and(|response| response.status >= 400)
-    };
     !host.protection.is_empty()
         || host.tls.iter().any(|tls| tls.client.is_some())
         || host.advertise.is_some()
         || host.routes.iter().any(refuses)
+}
+
+fn refuses(route: &RouteSpec) -> bool {
+    !route.matched.clients.is_empty() || route.respond.as_ref().is_some_and(|response| response.status >= 400)
+}
+
+/// Whether `after` may let clients in that `before` keeps out: by a guard, by the edges that serve it, or by a route.
+pub(in crate::apps) fn lacks_any(after: &[HostSpec], before: &[HostSpec]) -> bool {
+    let is_opened = |old: &HostSpec| {
+        let new = || after.iter().filter(|new| new.domains == old.domains);
+        let is_removed = |route| new().all(|new| !new.routes.contains(route));
+        old.routes.iter().filter(|route| refuses(route)).any(is_removed)
+            || (old.advertise.is_some() && new().all(|new| new.advertise != old.advertise))
+    };
+    guards::lacks_any(after, before) || before.iter().any(is_opened)
 }
 
 fn names(host: &HostSpec, domain: &str) -> bool {
