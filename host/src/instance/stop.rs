@@ -71,9 +71,8 @@ impl Instance {
         let stop_timeout_ms = self.stop_timeout_ms();
         warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, stop_timeout_ms, "program killed");
         self.saved.last_kill = Some(SavedKill { at_ms: clock::unix_ms(), stop_timeout_ms });
-        let signal = self.saved.spec.stop_signal.as_deref().unwrap_or("SIGTERM");
         let line = format!(
-            "atoll: killed with SIGKILL, {} s after {signal}; `stop_timeout` gives the program more time\n",
+            "atoll: killed with SIGKILL, {} s after the stop signal; `stop_timeout` gives the program more time\n",
             Duration::from_millis(stop_timeout_ms).as_secs_f64()
         );
         self.append_output(line).await;
