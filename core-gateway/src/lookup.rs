@@ -123,6 +123,7 @@ fn of_region(snapshot: &Snapshot, cluster: &Cluster, selector: &InstanceSelector
         return named.map_or_else(ServiceLookup::default, |endpoint| ServiceLookup {
             healthy: true,
             has_service_address: endpoint.has_service_address,
+            hostname_region: endpoint.hostname_region.as_ref().map(ToString::to_string).unwrap_or_default(),
             ..described(cluster)
         });
     }

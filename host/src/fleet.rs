@@ -9,7 +9,7 @@ use crate::procfs;
 use crate::state::{self, InstanceRecord, SavedCall};
 use crate::supervisor::{DesiredState, Event};
 use atoll_model::build::BuildOrder;
-use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, ServiceSpec};
+use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, RegionName, ServiceSpec};
 use atoll_process::{Drain, clock};
 use atoll_wire::record;
 use rustix::process::Signal;
@@ -73,6 +73,8 @@ pub(crate) struct Assignment {
     pub has_service_address: bool,
     /// The id of the volumes that its own continue, if it is named after those.
     pub inherited_hostname: Option<ObjectId>,
+    /// If its volumes have moved here: the region that stays in its hostname.
+    pub hostname_region: Option<RegionName>,
 }
 
 /// The host's instances and their tasks.
@@ -224,6 +226,7 @@ impl Fleet {
                     is_isolated,
                     has_service_address: assignment.has_service_address,
                     inherited_hostname,
+                    hostname_region: assignment.hostname_region,
                     adopts_files: assignment.adopts_files,
                     volumes,
                     has_new_volumes,

@@ -327,6 +327,7 @@ mod tests {
         let host = key.split('/').next().unwrap().to_owned();
         let placement = InstancePlacement {
             hostname: String::new(),
+            hostname_region: None,
             has_service_address: false,
             cluster: cluster.to_owned(),
             host: host.clone(),

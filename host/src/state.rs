@@ -5,7 +5,7 @@ use crate::process::SavedProcess;
 use crate::runtime_class::RuntimeClass;
 use crate::supervisor::{Exit, Sleep};
 use atoll_model::build::BuildOrder;
-use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, Protocol, ServiceSpec};
+use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, Protocol, RegionName, ServiceSpec};
 use atoll_process::clock;
 use atoll_process::files::write_atomic;
 use serde::{Deserialize, Serialize};
@@ -97,6 +97,9 @@ pub(crate) struct InstanceRecord {
     /// The id of the volumes that its own continue, if it is named after those.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_hostname: Option<ObjectId>,
+    /// If its volumes have moved here: the region that stays in its hostname.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname_region: Option<RegionName>,
     /// Whether it is a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
@@ -208,6 +211,7 @@ impl InstanceRecord {
             is_isolated: false,
             has_service_address: false,
             inherited_hostname: None,
+            hostname_region: None,
             container_folders: Vec::new(),
             anonymous_volumes: BTreeMap::new(),
             files_since_ms: None,

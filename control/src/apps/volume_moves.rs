@@ -113,7 +113,7 @@ impl MoveStep<'_, '_> {
             (Switching, MoveEvent::SuccessorPrepared) => self.stop_source().map(|()| Switching)?,
             (Switching, MoveEvent::Verified) => {
                 // Its program has ended: the source had the volumes' lock.
-                self.displace_users(&from);
+                self.displace_users(&from)?;
                 self.relocate(&to).map(|()| Starting)?
             }
             (phase @ (Queued | Copying), MoveEvent::Aborted(why)) => {
@@ -123,7 +123,7 @@ impl MoveStep<'_, '_> {
                 self.fail(why, Failed)
             }
             (Switching, MoveEvent::Aborted(why)) => {
-                self.displace_users(&to);
+                self.displace_users(&to)?;
                 self.place_unless_running(&from)?;
                 self.set.stale_copies.push(StaleCopy { host: to.host, kept_as: None });
                 self.fail(why, if self.now.stopped_ms.is_some() { Reverting } else { Failed })
@@ -139,7 +139,7 @@ impl MoveStep<'_, '_> {
                 Done
             }
             (Starting, MoveEvent::StartFailed(why)) => {
-                self.displace_users(&to);
+                self.displace_users(&to)?;
                 self.fail(why, Recalling)
             }
             (Recalling, MoveEvent::Recalled) => {
@@ -218,11 +218,11 @@ impl MoveStep<'_, '_> {
         users.try_for_each(|user| records::drain(self.change, user, self.context.now_ms))
     }
 
-    fn displace_users(&mut self, at: &VolumeLocation) {
-        self.users()
-            .iter()
-            .filter(|user| user.host == at.host)
-            .for_each(|user| records::displace(self.change, user));
+    fn displace_users(&mut self, at: &VolumeLocation) -> Result<(), StoreError> {
+        self.users().iter().filter(|user| user.host == at.host).try_for_each(|user| {
+            records::displace(self.change, user);
+            timeline::retire(self.change, user, self.context.now_ms)
+        })
     }
 
     /// The reconciler would not do it on a host that is drained.
@@ -275,6 +275,7 @@ impl MoveStep<'_, '_> {
             let (host, region, manifest_region) = (host.clone(), region.clone(), manifest_region.clone());
             self.change.put(&Backups { host, region, manifest_region, ..backups })?;
         }
+        self.set.first_region = self.set.first_region_at(&region);
         (self.set.host, self.set.region, self.set.manifest_region) = (host, region, manifest_region);
         Ok(())
     }
@@ -289,6 +290,7 @@ impl MoveStep<'_, '_> {
             mounts: self.set.mounts.clone(),
             restored_of: Some(self.set.origin().clone()),
             manifest_region: at.manifest_region.clone(),
+            first_region: self.set.first_region_at(&at.region),
             ..VolumeSet::existing(id.clone(), place, self.set.names.clone(), self.context.now_ms)
         })?;
         Ok(id)

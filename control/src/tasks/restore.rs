@@ -251,7 +251,8 @@ fn adopt_instance(
             true => {
                 let home = set.home_region().clone();
                 let manifest_region = Some(home).filter(|home| home != region);
-                VolumeSet { host: host.clone(), region: region.clone(), manifest_region, ..set }
+                let first_region = set.first_region_at(region);
+                VolumeSet { host: host.clone(), region: region.clone(), manifest_region, first_region, ..set }
             }
             false => set,
         };

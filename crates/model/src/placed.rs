@@ -52,6 +52,8 @@ pub struct InstancePlacement {
     pub revision: String,
     /// See [`crate::InstanceSelector::hostname`].
     pub hostname: String,
+    /// If its volumes have moved here: the region that stays in its hostname.
+    pub hostname_region: Option<RegionName>,
     /// See [`crate::ServiceSpec::has_service_address`].
     pub has_service_address: bool,
     /// Whether the instance should finish its open requests and stop.

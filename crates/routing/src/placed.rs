@@ -19,6 +19,8 @@ pub struct Endpoint {
     pub revision: Arc<str>,
     /// See [`atoll_model::InstanceSelector::hostname`]. Empty for an external endpoint.
     pub hostname: Arc<str>,
+    /// See [`InstancePlacement::hostname_region`].
+    pub hostname_region: Option<atoll_model::RegionName>,
     /// See [`atoll_model::ServiceSpec::has_service_address`].
     pub has_service_address: bool,
     /// Address of its sidecar.
@@ -104,6 +106,7 @@ impl RegionEndpoints {
                     key: Arc::clone(key),
                     revision,
                     hostname: placement.hostname.as_str().into(),
+                    hostname_region: placement.hostname_region.clone(),
                     has_service_address: placement.has_service_address,
                     address,
                     shared_port: instance.shared_port,
@@ -176,7 +179,7 @@ mod tests {
                     instances.insert(Arc::clone(&key), fact.clone());
                     placed.instance(&key, fact, &mut touched);
                 } else {
-                    let fact = names.map(|(cluster, host, n)| InstancePlacement { cluster, host, revision: String::new(), hostname: String::new(), has_service_address: false, drains: n == 0 });
+                    let fact = names.map(|(cluster, host, n)| InstancePlacement { cluster, host, revision: String::new(), hostname: String::new(), hostname_region: None, has_service_address: false, drains: n == 0 });
                     placements.insert(Arc::clone(&key), fact.clone());
                     placed.placement(&key, fact, &mut touched);
                 }

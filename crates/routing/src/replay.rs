@@ -1,6 +1,6 @@
 //! Reads `Atoll-Replay` and `fly-replay`, and works out where the request is sent again.
 
-use atoll_model::{AppName, ClusterName, InstanceSelector, RegionName, ServiceName};
+use atoll_model::{AppName, ClusterName, InstanceSelector, ObjectId, RegionName, ServiceName};
 use std::str::FromStr;
 
 const DIRECTIVE_BYTES_MAX: usize = 1024;
@@ -58,6 +58,8 @@ impl ReplayDirective {
                 let id = labels.next()?.parse::<ServiceName>().ok()?;
                 if let Some(region) = labels.next().filter(|_| self.regions.is_empty()) {
                     self.regions.push(Some(region.parse().ok()?));
+                    // A hostname stays with its volumes when they move to another region.
+                    self.regions.extend(id.as_str().parse::<ObjectId>().is_ok().then_some(None));
                 }
                 self.instance.replace(id.to_string()).is_none()
             }
@@ -125,6 +127,10 @@ mod tests {
             ("region=sin", "acme/shop/api"),
             ("instance=i-1", "acme/shop/api i-1.fra i-1.was"),
             ("instance=i-1.was.api.shop.internal", "acme/shop/api i-1.was"),
+            (
+                "instance=o-01k5xj4q0nv00k4gh0gpyeqyv6.was.api.shop.internal",
+                "acme/shop/api o-01k5xj4q0nv00k4gh0gpyeqyv6.was o-01k5xj4q0nv00k4gh0gpyeqyv6.fra",
+            ),
             ("service=admin", "acme/shop/admin any"),
             ("app=billing", "acme/billing/web any"),
             ("app=shop", "acme/shop/api any"),

@@ -143,6 +143,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         isolate_by_default: placement.isolate_by_default,
         has_service_address: placement.has_service_address,
         inherited_hostname: placement.hostname.parse().ok(),
+        hostname_region: placement.hostname_region.parse().ok(),
     })
 }
 

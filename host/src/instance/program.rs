@@ -159,7 +159,8 @@ impl Instance {
             environment.insert("PORT".to_owned(), saved.port.to_string());
         }
         let ClusterName { app, service, .. } = &saved.cluster;
-        let hostname = format!("{}.{}.{service}.{app}.internal", saved.hostname(), context.location.region);
+        let region = saved.hostname_region.as_ref().unwrap_or(&context.location.region);
+        let hostname = format!("{}.{region}.{service}.{app}.internal", saved.hostname());
         let own = [
             ("ATOLL_APP", saved.cluster.app.to_string()),
             ("ATOLL_SERVICE", saved.cluster.service.to_string()),

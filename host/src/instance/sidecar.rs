@@ -77,6 +77,7 @@ impl SidecarHandle {
                     .network_identity(saved)
                     .map(|identity| identity.hostname)
                     .unwrap_or_default(),
+                hostname_region: saved.hostname_region.as_ref().map(ToString::to_string).unwrap_or_default(),
                 is_job: saved.is_job,
                 has_service_address: saved.has_service_address,
                 cluster_peers: match &saved.spec.rejoin_peers[..] {

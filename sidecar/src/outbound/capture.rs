@@ -151,9 +151,9 @@ impl CapturedNetwork {
         }
         let Some(_permit) = self.queries.admit(&self.caller.metrics) else { return false };
         match Box::pin(self.caller.mesh.find_instance(&self.caller.own, &address.to_string())).await {
-            Some(name) => self.addresses.borrow_mut().add(address, Target::Service(name)),
+            Ok(Some(name)) => self.addresses.borrow_mut().add(address, Target::Service(name)),
             // COMPAT(3a0bc0ae): there, it is an address outside the platform.
-            None => self.identity.is_none(),
+            Ok(None) | Err(_) => self.identity.is_none(),
         }
     }
 

@@ -3,8 +3,10 @@
 
 mod lookup;
 mod ports;
+mod resolution;
 
-pub(crate) use lookup::{ServicePort, ServiceStatus};
+pub(crate) use lookup::ServicePort;
+pub(crate) use resolution::{ResolvedName, STALE_ANSWER_DELAY};
 
 use super::gateways::Gateways;
 use atoll_identity::Identity;
@@ -21,6 +23,7 @@ use atoll_wire::sidecar::{self, SidecarState};
 use http::Response;
 use lookup::ServicePorts;
 use ports::PortCache;
+use resolution::NameCache;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -62,6 +65,7 @@ pub(crate) struct Mesh {
     /// The app of the instance, if that has a network identity.
     identity_app: RefCell<Option<AppName>>,
     ports: PortCache,
+    names: NameCache,
     pub(crate) counts: Counts,
 }
 
@@ -76,6 +80,7 @@ impl Mesh {
             region: RefCell::default(),
             identity_app: RefCell::default(),
             ports: PortCache::default(),
+            names: NameCache::default(),
             counts: Counts::default(),
         }
     }
@@ -273,6 +278,8 @@ fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {
         key: key.into(),
         revision: revision.into(),
         hostname: told.hostname.as_str().into(),
+        // The gateways are asked for it.
+        hostname_region: None,
         has_service_address: told.has_service_address,
         address: told.address.parse().ok()?,
         shared_port: u16::try_from(told.shared_port).ok().and_then(std::num::NonZero::new),

@@ -64,6 +64,7 @@ fn volumes_origin(change: &Change<'_>, placement: &Placement) -> VolumesOrigin {
 }
 
 fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec) -> record::Placement {
+    let named_after = hostname_volumes(change, placement, spec);
     record::Placement {
         instance: placement.instance.to_string(),
         host: placement.host.to_string(),
@@ -77,7 +78,15 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             .isolate_networks,
         has_service_address: false,
         adopts_files: false,
-        hostname: inherited_hostname(change, placement, spec).unwrap_or_default(),
+        hostname: named_after
+            .as_ref()
+            .and_then(|set| set.restored_of.as_ref())
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        hostname_region: named_after
+            .and_then(|set| set.first_region_at(&placement.region))
+            .map(|region| region.to_string())
+            .unwrap_or_default(),
         build: String::new(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
@@ -87,12 +96,13 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
     }
 }
 
-/// A restored member of a cluster keeps its hostname, and so its address, by which its peers and its own data know it.
+/// The volumes whose past decides an instance's hostname. A member of a cluster keeps that through a restore and a move,
+/// because its peers and its own data know it by it.
 ///
-/// COMPAT(3a0bc0ae): its nodes ignore the field, and run no instance with a network identity.
-fn inherited_hostname(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec) -> Option<String> {
+/// COMPAT(3a0bc0ae): its nodes ignore the fields, and run no instance with a network identity.
+fn hostname_volumes(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec) -> Option<VolumeSet> {
     let id = placement.volumes.as_ref().filter(|_| spec.network_identity)?;
-    Some(change.get::<VolumeSet>(&VolumeSet::tail(&placement.cluster, id))?.restored_of?.to_string())
+    change.get::<VolumeSet>(&VolumeSet::tail(&placement.cluster, id))
 }
 
 /// Sets `ATOLL_URL`, unless the service has a variable of that name.

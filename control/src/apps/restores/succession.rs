@@ -97,6 +97,10 @@ impl Request<'_> {
             restoring: None,
             replaced: false,
             restored_of: (*origin != new.id).then(|| origin.clone()),
+            // A copy beside its original needs a name of its own.
+            first_region: predecessor
+                .filter(|set| set.origin() == origin)
+                .map_or_else(|| new.first_region.clone(), |set| set.first_region_at(&new.region)),
             chosen_ms: Some(now_ms),
             used_ms: now_ms,
             ..new.clone()

@@ -44,6 +44,7 @@ impl Region {
                 mesh_server_for(policy(Role::Gateway), &identity, ServerLimits::sidecar(), answers).await;
             all.push(Endpoint {
                 hostname: "".into(),
+                hostname_region: None,
                 has_service_address: false,
                 key: key.into(),
                 revision: key[..1].into(),

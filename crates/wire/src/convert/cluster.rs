@@ -60,6 +60,7 @@ impl TryFrom<record::Placement> for InstancePlacement {
             host: body.host,
             revision: body.revision,
             hostname,
+            hostname_region: body.hostname_region.parse().ok(),
             has_service_address: body.has_service_address,
             drains,
         })

@@ -1248,6 +1248,9 @@ pub struct Placement {
     /// If set, it takes the place of Spec.volume_set in the instance's hostname: the id of the volumes that these continue.
     #[prost(string, tag = "11")]
     pub hostname: ::prost::alloc::string::String,
+    /// If its volumes have moved here: the region that stays in its hostname.
+    #[prost(string, tag = "12")]
+    pub hostname_region: ::prost::alloc::string::String,
     /// For a job that builds the spec's bundle: `atoll_model::build::BuildOrder` as JSON.
     #[prost(string, tag = "100")]
     pub build: ::prost::alloc::string::String,

@@ -140,6 +140,9 @@ pub struct IsolatedNetwork {
     /// The app's other services that may form a cluster with this one.
     #[prost(string, repeated, tag = "8")]
     pub cluster_peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in `Placement`.
+    #[prost(string, tag = "9")]
+    pub hostname_region: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
@@ -249,6 +252,9 @@ pub struct ServiceLookup {
     /// Only if one instance is asked about: as in `Endpoint`.
     #[prost(bool, tag = "9")]
     pub has_service_address: bool,
+    /// Only if one instance is asked about: as in `Placement`.
+    #[prost(string, tag = "10")]
+    pub hostname_region: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {

@@ -309,6 +309,7 @@ impl Bench {
             isolate_by_default: false,
             has_service_address: false,
             inherited_hostname: None,
+            hostname_region: None,
         };
         self.placed.insert(instance.clone(), assignment);
         self.place_again(&instance);

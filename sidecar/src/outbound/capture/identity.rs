@@ -2,18 +2,23 @@
 
 use super::CapturedNetwork;
 use super::addresses::Target;
+use crate::outbound::mesh::STALE_ANSWER_DELAY;
 use crate::outbound::names::MeshName;
 use crate::state::own_address;
+use atoll_model::InstanceSelector;
 use atoll_process::network::inbound::{ANONYMOUS_ADDRESS, INGRESS_ADDRESS};
+use atoll_proxy::net::workers::spawn_task;
 use atoll_routing::instance_address::is_instance_address;
 use atoll_wire::sidecar::SidecarState;
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// How long the list of its service's instances is used, as a multiple of the time that it took: while a region does
 /// not answer, few queries wait for that.
 const PEERS_TTL_FACTOR: u32 = 15;
+const PEERS_TTL_MAX: Duration = Duration::from_secs(30);
 /// For this long after a program's start, its connections wait for the services of its app.
 const STARTUP_WINDOW: Duration = Duration::from_secs(20);
 
@@ -21,12 +26,44 @@ const STARTUP_WINDOW: Duration = Duration::from_secs(20);
 pub(super) struct NetworkIdentity {
     pub(super) address: Ipv4Addr,
     hostname: String,
+    /// The labels of the name that it has kept from another region.
+    kept_selector: Option<InstanceSelector>,
     is_job: bool,
-    peers: RefCell<Vec<MeshName>>,
-    peers_expiry: Cell<Instant>,
+    peers: Rc<PeerCache>,
     /// The services whose instances may be members of the same cluster as this one.
     cluster_peers: Vec<String>,
     startup_end: Instant,
+}
+
+/// The instances of its own service.
+#[derive(Debug)]
+struct PeerCache {
+    names: RefCell<Vec<MeshName>>,
+    expiry: Cell<Instant>,
+}
+
+impl PeerCache {
+    /// Renews the list if it has expired. Once there is one, a region that does not answer delays a query only briefly.
+    async fn refresh(self: &Rc<Self>, network: &CapturedNetwork) {
+        let (start, is_known) = (Instant::now(), !self.names.borrow().is_empty());
+        if start < self.expiry.get() {
+            return;
+        }
+        let (cache, mesh) = (Rc::clone(self), Rc::clone(&network.caller.mesh));
+        let service = MeshName::from(network.caller.own.clone());
+        let lookup = async move {
+            if let Ok(Some((names, _))) = mesh.instances(&service).await {
+                cache.names.replace(names);
+            }
+            cache.expiry.set(start + (start.elapsed() * PEERS_TTL_FACTOR).min(PEERS_TTL_MAX));
+        };
+        if !is_known {
+            return lookup.await;
+        }
+        self.expiry.set(start + PEERS_TTL_MAX);
+        let lookup = spawn_task("peer lookup", &network.caller.metrics, lookup);
+        let _stale = tokio::time::timeout(STALE_ANSWER_DELAY, lookup).await;
+    }
 }
 
 impl NetworkIdentity {
@@ -35,9 +72,9 @@ impl NetworkIdentity {
         Some(Self {
             address: own_address(state)?,
             hostname: network.own_hostname.to_ascii_lowercase(),
+            kept_selector: format!("{}.{}", state.hostname, network.hostname_region).parse().ok(),
             is_job: network.is_job,
-            peers: RefCell::default(),
-            peers_expiry: Cell::new(Instant::now()),
+            peers: Rc::new(PeerCache { names: RefCell::default(), expiry: Cell::new(Instant::now()) }),
             cluster_peers: network.cluster_peers.clone(),
             startup_end: Instant::now() + STARTUP_WINDOW,
         })
@@ -72,17 +109,14 @@ impl NetworkIdentity {
             && selector.is_none_or(|selector| selector.hostname.is_none());
         if self.is_job || !is_own_service {
             let bare_name = name.strip_suffix(&format!(".{}.internal", own.app)).unwrap_or(name);
-            return (bare_name == self.hostname || (mesh_name.is_some() && mesh_name == network.own_name))
-                .then_some(addresses);
+            let kept_name = self.kept_selector.clone().map(|selector| service.with(selector));
+            let is_own = mesh_name.is_some() && [&network.own_name, &kept_name].contains(&&mesh_name);
+            return (bare_name == self.hostname || is_own).then_some(addresses);
         }
-        let start = Instant::now();
-        if with_peers && self.peers_expiry.get() <= start {
-            if let Ok(Some((names, _))) = network.caller.mesh.instances(&service).await {
-                self.peers.replace(names);
-            }
-            self.peers_expiry.set(start + (start.elapsed() * PEERS_TTL_FACTOR).min(Duration::from_secs(30)));
+        if with_peers {
+            self.peers.refresh(network).await;
         }
-        let (peers, mut book) = (self.peers.borrow(), network.addresses.borrow_mut());
+        let (peers, mut book) = (self.peers.names.borrow(), network.addresses.borrow_mut());
         let is_selected = |instance: &MeshName| {
             selector.is_none_or(|wanted| {
                 instance.selector.as_ref().is_some_and(|its| its.region == wanted.region)

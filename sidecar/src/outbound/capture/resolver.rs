@@ -3,9 +3,9 @@
 use super::addresses::Target;
 use super::{CapturedNetwork, DNS_PORT};
 use crate::outbound::http::egress::{NamePolicy, resolve};
-use crate::outbound::mesh::ServiceStatus;
+use crate::outbound::mesh::ResolvedName;
 use crate::outbound::names::MeshName;
-use atoll_model::{InstanceId, Reason};
+use atoll_model::Reason;
 use atoll_stats::connections::LinkProtocol;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{PTR, SRV};
@@ -151,27 +151,17 @@ async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordTyp
                 return Some(Resolution::Own(vec![Ipv4Addr::LOCALHOST]));
             }
             _ => {
-                let resolution = |(name, status): (MeshName, ServiceStatus)| {
+                let resolution = |ResolvedName { name, has_service_address }| {
                     // An instance must have one address by all of its names, or its peers take it for two.
-                    let is_service = status.has_service_address && network.identity.is_some();
+                    let is_service = has_service_address && network.identity.is_some();
                     let name = if is_service { name.cluster.into() } else { name };
                     Resolution::Virtual(Target::Service(name))
                 };
-                match caller.mesh.lookup(&name).await {
-                    Ok(None) => Ok(caller.mesh.lookup_moved(&name).await.map(resolution)),
-                    found => found.map(|found| found.map(|status| resolution((name.clone(), status)))),
-                }
+                caller.mesh.resolve(own, &name, &caller.metrics).await.map(|found| found.map(resolution))
             }
         };
         match found {
             Ok(Some(resolution)) => return Some(resolution),
-            // The hostname of a peer without volumes.
-            Ok(None)
-                if name.selector.is_none() && name.cluster.service.as_str().parse::<InstanceId>().is_ok() =>
-            {
-                let peer = caller.mesh.find_instance(own, name.cluster.service.as_str()).await;
-                return Some(peer.map_or(missing, |peer| Resolution::Virtual(Target::Service(peer))));
-            }
             Ok(None) if name.cluster.app == own.app => return Some(missing),
             // Clouds have names of this form too.
             Ok(None) => {}

@@ -2,7 +2,7 @@
 
 use super::Mesh;
 use crate::outbound::names::{CallTarget, MeshName};
-use atoll_model::{ClusterName, Hop, InstanceSelector, ObjectId, Protocol, Reason};
+use atoll_model::{ClusterName, Hop, InstanceSelector, ObjectId, Protocol, Reason, RegionName};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::{Body, ClusterRules, Destination, Downstream, UpstreamRequest};
@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// Longest wait for a gateway to say what it knows of a service.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const NO_RESPONSE: LocalReply =
+    LocalReply { hop: Hop::Sidecar, reason: Reason::TunnelLost, sent: false };
 const LOOKUP_BYTES_MAX: u64 = 64 * 1024;
 
 /// The ports of a service.
@@ -58,6 +60,15 @@ impl ServicePorts {
 }
 
 impl ServiceStatus {
+    fn of(lookup: &ServiceLookup) -> Option<Self> {
+        Some(Self {
+            ports: ServicePorts::new(&lookup.protocol, lookup.port, &lookup.ports)?,
+            is_healthy: lookup.healthy,
+            is_external: lookup.external,
+            has_service_address: lookup.has_service_address,
+        })
+    }
+
     /// What its main port speaks.
     pub(crate) fn protocol(&self) -> Protocol {
         self.ports.protocol
@@ -97,15 +108,7 @@ impl Mesh {
         if near.as_ref().is_some_and(|near| near.is_healthy) {
             return Ok(near);
         }
-        let found = self.ask_gateway(name).await.map(|said| {
-            let ports = ServicePorts::new(&said.protocol, said.port, &said.ports)?;
-            Some(ServiceStatus {
-                ports,
-                is_healthy: said.healthy,
-                is_external: said.external,
-                has_service_address: said.has_service_address,
-            })
-        });
+        let found = self.ask_gateway(name).await.map(|said| ServiceStatus::of(&said));
         // Names that don't exist must not use up what the host looks up.
         if !matches!(found, Ok(None)) {
             self.called(&name.cluster);
@@ -113,23 +116,25 @@ impl Mesh {
         found.or_else(|reply| near.map(Some).ok_or(reply))
     }
 
-    /// Finds the instance that has taken the volumes of a name to another region. Its peers may have stored that name.
-    pub(crate) async fn lookup_moved(&self, name: &MeshName) -> Option<(MeshName, ServiceStatus)> {
-        let former = name.selector.as_ref()?;
-        let _volumes: ObjectId = former.hostname.as_ref()?.parse().ok()?;
-        let service = self.ask_gateway(&name.cluster.clone().into()).await.ok()?;
-        let in_region = async |region: &String| {
-            let region = region.parse().ok().filter(|region| *region != former.region)?;
-            let name = name.with(InstanceSelector { region, ..former.clone() });
-            let status = self.lookup(&name).await.ok()??;
-            Some((name, status))
+    /// Finds the instance that has kept this name when its volumes moved to another region. Returns its name there.
+    pub(super) async fn lookup_moved(
+        &self,
+        name: &MeshName,
+    ) -> Result<Option<(MeshName, ServiceStatus)>, LocalReply> {
+        let has_volumes = |selector: &&InstanceSelector| {
+            selector.hostname.as_ref().is_some_and(|hostname| hostname.parse::<ObjectId>().is_ok())
         };
-        let mut searches = FuturesUnordered::from_iter(service.regions.iter().map(in_region));
-        loop {
-            if let Some(found) = searches.next().await? {
-                return Some(found);
-            }
-        }
+        let Some(former) = name.selector.as_ref().filter(has_volumes) else { return Ok(None) };
+        let service = self.ask_gateway(&name.cluster.clone().into()).await?;
+        let in_region = async |region: RegionName| {
+            let name = name.with(InstanceSelector { region, ..former.clone() });
+            let found = self.ask_gateway(&name).await?;
+            // A copy that was restored there has the same first label.
+            let has_kept_name = found.hostname_region == former.region.as_str();
+            Ok(ServiceStatus::of(&found).filter(|_| has_kept_name).map(|status| (name, status)))
+        };
+        let regions = service.regions.iter().filter_map(|region| region.parse().ok());
+        first_found(regions.filter(|region| *region != former.region).map(in_region)).await
     }
 
     fn lookup_near(&self, name: &MeshName) -> Option<ServiceStatus> {
@@ -190,19 +195,23 @@ impl Mesh {
     }
 
     /// Finds the instance or service with an address or an id, in any region and app of the organization of `own`.
-    pub(crate) async fn find_instance(&self, own: &ClusterName, key: &str) -> Option<MeshName> {
+    ///
+    /// # Errors
+    /// It was not found, and a region has not answered.
+    pub(crate) async fn find_instance(
+        &self,
+        own: &ClusterName,
+        key: &str,
+    ) -> Result<Option<MeshName>, LocalReply> {
         let name = MeshName::from(own.clone());
-        let near = self.send_lookup(&name, Some(key)).await.ok()?;
-        let in_region = async |region: &String| {
-            let lookup = self.send_lookup(&name.with(region.parse().ok()?), Some(key)).await.ok()?;
-            MeshName::parse(&lookup.instance, own)
-        };
-        let mut searches = FuturesUnordered::from_iter(near.regions.iter().map(in_region));
-        let mut found = MeshName::parse(&near.instance, own);
-        while found.is_none() {
-            found = searches.next().await?;
+        let near = self.send_lookup(&name, Some(key)).await?;
+        if let Some(found) = MeshName::parse(&near.instance, own) {
+            return Ok(Some(found));
         }
-        found
+        let in_region = async |region: InstanceSelector| {
+            Ok(MeshName::parse(&self.send_lookup(&name.with(region), Some(key)).await?.instance, own))
+        };
+        first_found(near.regions.iter().filter_map(|region| region.parse().ok()).map(in_region)).await
     }
 
     async fn ask_gateway(&self, name: &MeshName) -> Result<ServiceLookup, LocalReply> {
@@ -214,19 +223,34 @@ impl Mesh {
         name: &MeshName,
         instance: Option<&str>,
     ) -> Result<ServiceLookup, LocalReply> {
-        let lost = LocalReply { hop: Hop::Sidecar, reason: Reason::TunnelLost, sent: false };
         let request = Request::get("/")
             .header("host", name.to_string())
             .header(headers::LOOKUP, name.cluster.to_string());
-        let (mut head, body) = request.body(Body::empty()).map_err(|_| lost)?.into_parts();
+        let (mut head, body) = request.body(Body::empty()).map_err(|_| NO_RESPONSE)?.into_parts();
         name.announce(&mut head.headers);
         instance.into_iter().for_each(|key| headers::set(&mut head.headers, headers::LOOKUP_INSTANCE, key));
         let to = Arc::new(Destination::new(name.cluster.clone(), ClusterRules::default()));
         let outgoing = UpstreamRequest::new(head, body, to, Downstream::default());
         let asking = async {
             let body = self.leave(&outgoing).await?.into_body().limited(LOOKUP_BYTES_MAX);
-            ServiceLookup::decode(body.collect().await.map_err(|_| lost)?.to_bytes()).map_err(|_| lost)
+            ServiceLookup::decode(body.collect().await.map_err(|_| NO_RESPONSE)?.to_bytes())
+                .map_err(|_| NO_RESPONSE)
         };
-        tokio::time::timeout(LOOKUP_TIMEOUT, asking).await.map_err(|_| lost)?
+        tokio::time::timeout(LOOKUP_TIMEOUT, asking).await.map_err(|_| NO_RESPONSE)?
     }
+}
+
+/// Runs searches side by side, until one has found something.
+async fn first_found<T>(
+    searches: impl Iterator<Item = impl Future<Output = Result<Option<T>, LocalReply>>>,
+) -> Result<Option<T>, LocalReply> {
+    let (mut searches, mut outcome) = (FuturesUnordered::from_iter(searches), Ok(None));
+    while let Some(result) = searches.next().await {
+        match result {
+            Ok(None) => {}
+            Ok(found) => return Ok(found),
+            Err(reply) => outcome = Err(reply),
+        }
+    }
+    outcome
 }

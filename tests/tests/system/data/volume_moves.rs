@@ -150,6 +150,8 @@ fn an_instance_follows_its_volumes_to_another_region() {
 
     let moved = ledger.run(&["volumes", "move", &id, "--to", "was"]).expect_code(0);
     assert!(moved.stderr.contains("runs in was in place of cdg"), "{moved:?}");
+    let former = ledger.run(&["logs", "ledger", "--previous"]).expect_code(0);
+    assert!(former.stdout.contains("no such library"), "{former:?}");
     // Neither manifest starts an instance without the data.
     for (region, keys) in [("cdg", "size = '1GiB'"), ("was", "")] {
         let _deployed = ledger.deploy(region, keys).expect_code(0);

@@ -170,7 +170,7 @@ fn a_single_instance_has_its_service_s_address_until_the_service_grows() {
 }
 
 #[test]
-fn a_hostname_follows_its_volume_to_another_region() {
+fn a_hostname_follows_its_volume_and_resolves_while_its_region_is_silent() {
     require!("basics", "root", "namespaces");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let db = "port = 5432\nprotocol = 'tcp'\nvolume = [{ name = 'data' }]";
@@ -180,13 +180,26 @@ fn a_hostname_follows_its_volume_to_another_region() {
     let (name, address) = (within("db", "os.environ['ATOLL_HOSTNAME']"), within("db", "own"));
     let volumes = name.split('.').next().unwrap();
     let _moved = platform.atoll().run(&["volumes", "move", volumes, "--to", "was"]).expect_code(0);
-    assert_eq!(within("db", "os.environ['ATOLL_HOSTNAME']"), name.replace(".cdg.", ".was."));
-    let by_former_name = format!("socket.gethostbyname('{name}'), tcp('{name}', 5432).split()[1]");
+    assert_eq!(within("db", "os.environ['ATOLL_HOSTNAME']"), name);
+    let by_name = format!("socket.gethostbyname('{name}'), tcp('{name}', 5432).split()[1]");
     for service in ["web", "db"] {
-        wait_until("the former name leads to the instance", SOON, || {
-            within(service, &by_former_name) == format!("{address} {address}")
+        wait_until("the name leads to the instance", SOON, || {
+            within(service, &by_name) == format!("{address} {address}")
         });
     }
+    let _saved = platform.atoll().run(&["backups", "create", "shop/db"]).expect_code(0);
+    let backup = platform.api("/v1/backups")[0]["id"].as_str().unwrap().to_owned();
+    let _restored = platform.atoll().run(&["backups", "restore", &backup]).expect_code(0);
+    wait_until("the restored instance has the name", SOON, || {
+        let script = ["exec", "shop/db", "--", "sh", "-c", "echo $ATOLL_HOSTNAME $ATOLL_REGION"];
+        platform.atoll().run(&script).stdout == format!("{name} was\n")
+    });
+
+    wait_until("the name leads to it", SOON, || within("web", &by_name) == format!("{address} {address}"));
+    processes::signal(platform.node_named("was1-gateway").pid, Signal::STOP);
+    let while_silent = within("web", &format!("*{{socket.gethostbyname('{name}') for _ in range(20)}}"));
+    processes::signal(platform.node_named("was1-gateway").pid, Signal::CONT);
+    assert_eq!(while_silent, address, "the last answer outlasts its region");
 }
 
 #[test]

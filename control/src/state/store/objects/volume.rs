@@ -61,6 +61,9 @@ pub(crate) struct VolumeSet {
     /// instances run where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest_region: Option<RegionName>,
+    /// The region in which their data began, if they are in another one. It stays in their instance's hostname.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_region: Option<RegionName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_move: Option<VolumeMove>,
     /// What moves have left on other hosts.
@@ -144,6 +147,11 @@ impl VolumeSet {
         self.manifest_region.as_ref().unwrap_or(&self.region)
     }
 
+    /// The `first_region` of their data once that is in `region`.
+    pub(crate) fn first_region_at(&self, region: &RegionName) -> Option<RegionName> {
+        Some(self.first_region.as_ref().unwrap_or(&self.region)).filter(|first| *first != region).cloned()
+    }
+
     /// Volumes whose data is on `host`.
     #[must_use]
     pub(crate) fn existing(
@@ -173,6 +181,7 @@ impl VolumeSet {
             empty_names: Vec::new(),
             waived_backup: None,
             manifest_region: None,
+            first_region: None,
             latest_move: None,
             stale_copies: Vec::new(),
         }

@@ -89,6 +89,7 @@ impl ExternalService {
                 key,
                 revision: "".into(),
                 hostname: "".into(),
+                hostname_region: None,
                 has_service_address: false,
                 address,
                 shared_port: None,

@@ -1,0 +1,179 @@
+//! Resolves names for the instance's name server.
+//!
+//! Only their region knows the names of instances, and it may not answer. Servers such as Redis Sentinel stand still
+//! during a query, and must fail over at just that time. So the last answer is served stale (RFC 8767) while the
+//! lookup goes on.
+
+use super::Mesh;
+use super::lookup::{LOOKUP_TIMEOUT, NO_RESPONSE};
+use crate::outbound::names::MeshName;
+use atoll_model::{ClusterName, InstanceId};
+use atoll_proxy::ProxyMetrics;
+use atoll_proxy::http::answer::LocalReply;
+use atoll_proxy::net::workers::spawn_task;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// Beyond this many names, queries for further ones wait for their lookups.
+const NAMES_MAX: usize = 1024;
+/// How long a query waits before it gets a stale answer. That covers a round trip to most regions.
+pub(crate) const STALE_ANSWER_DELAY: Duration = Duration::from_millis(300);
+/// The same after a lookup of the name has timed out, and for how long that counts.
+const RECHECK_DELAY: Duration = Duration::from_millis(10);
+const RECHECK_PERIOD: Duration = Duration::from_secs(5);
+
+/// What a name stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ResolvedName {
+    /// For an instance, its full name in its present region.
+    pub(crate) name: MeshName,
+    /// Whether it is one instance, whose address is its service's.
+    pub(crate) has_service_address: bool,
+}
+
+/// `Ok(None)`: there is no such name.
+type Outcome = Result<Option<ResolvedName>, LocalReply>;
+
+#[derive(Debug, Default)]
+pub(super) struct NameCache(RefCell<HashMap<MeshName, Entry>>);
+
+#[derive(Debug, Default)]
+struct Entry {
+    last_answer: Option<ResolvedName>,
+    timed_out_at: Option<Instant>,
+    lookup: Option<watch::Receiver<Option<Outcome>>>,
+}
+
+impl Entry {
+    fn has_timed_out(&self, now: Instant) -> bool {
+        self.timed_out_at.is_some_and(|at| now < at + RECHECK_PERIOD)
+    }
+
+    /// How long a query waits for the lookup.
+    fn query_timeout(&self, now: Instant) -> Duration {
+        match self.last_answer {
+            _ if self.has_timed_out(now) => RECHECK_DELAY,
+            Some(_) => STALE_ANSWER_DELAY,
+            None => Duration::MAX,
+        }
+    }
+
+    fn record(&mut self, outcome: &Outcome, start: Instant, now: Instant) {
+        self.lookup = None;
+        self.timed_out_at = (outcome.is_err() && now >= start + LOOKUP_TIMEOUT).then_some(now);
+        if let Ok(answer) = outcome {
+            self.last_answer.clone_from(answer);
+        }
+    }
+
+    fn is_useful(&self, now: Instant) -> bool {
+        self.last_answer.is_some() || self.lookup.is_some() || self.has_timed_out(now)
+    }
+}
+
+impl NameCache {
+    /// Whether a name has an entry, or can get one. Instances come and go, so a full cache starts again.
+    fn admits(&self, name: &MeshName) -> bool {
+        let mut entries = self.0.borrow_mut();
+        if entries.len() >= NAMES_MAX && !entries.contains_key(name) {
+            entries.retain(|_, entry| entry.lookup.is_some());
+        }
+        entries.len() < NAMES_MAX || entries.contains_key(name)
+    }
+
+    fn record(&self, name: &MeshName, outcome: &Outcome, start: Instant) {
+        let (mut entries, now) = (self.0.borrow_mut(), Instant::now());
+        let Some(entry) = entries.get_mut(name) else { return };
+        entry.record(outcome, start, now);
+        if !entry.is_useful(now) {
+            entries.remove(name);
+        }
+    }
+}
+
+/// Whether a bare name is the hostname of a peer without volumes.
+fn is_instance_id(name: &MeshName) -> bool {
+    name.selector.is_none() && name.cluster.service.as_str().parse::<InstanceId>().is_ok()
+}
+
+impl Mesh {
+    /// Resolves a name for an instance of the service `own`.
+    pub(crate) async fn resolve(
+        self: &Rc<Self>,
+        own: &ClusterName,
+        name: &MeshName,
+        metrics: &ProxyMetrics,
+    ) -> Outcome {
+        // Every region knows the names of services.
+        if (name.selector.is_none() && !is_instance_id(name)) || !self.names.admits(name) {
+            return self.locate(own, name).await;
+        }
+        let (mut lookup, timeout, stale) = {
+            let (mut entries, start) = (self.names.0.borrow_mut(), Instant::now());
+            let entry = entries.entry(name.clone()).or_default();
+            let lookup = entry.lookup.get_or_insert_with(|| {
+                let (mesh, own, name) = (Rc::clone(self), own.clone(), name.clone());
+                let (sender, receiver) = watch::channel(None);
+                spawn_task("name lookup", metrics, async move {
+                    let outcome = mesh.locate(&own, &name).await;
+                    mesh.names.record(&name, &outcome, start);
+                    sender.send_replace(Some(outcome));
+                });
+                receiver
+            });
+            (lookup.clone(), entry.query_timeout(start), entry.last_answer.clone())
+        };
+        let outcome = async { lookup.wait_for(Option::is_some).await.ok()?.clone() };
+        let outcome = tokio::time::timeout(timeout, outcome).await.ok().flatten().unwrap_or(Err(NO_RESPONSE));
+        outcome.or_else(|reply| stale.map(Some).ok_or(reply))
+    }
+
+    async fn locate(&self, own: &ClusterName, name: &MeshName) -> Outcome {
+        let found = self.lookup(name).await;
+        if let Ok(Some(status)) = &found {
+            return Ok(Some(ResolvedName {
+                name: name.clone(),
+                has_service_address: status.has_service_address,
+            }));
+        }
+        if found.is_ok() && is_instance_id(name) {
+            let peer = self.find_instance(own, name.cluster.service.as_str()).await?;
+            return Ok(peer.map(|name| ResolvedName { name, has_service_address: false }));
+        }
+        match self.lookup_moved(name).await? {
+            Some((name, status)) => {
+                Ok(Some(ResolvedName { name, has_service_address: status.has_service_address }))
+            }
+            None => found.map(|_| None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn queries_wait_less_while_lookups_time_out() {
+        let name = MeshName::from("acme/shop/db".parse::<ClusterName>().unwrap());
+        let answer = Some(ResolvedName { name, has_service_address: false });
+        let (start, mut entry) = (Instant::now(), Entry::default());
+        let late = start + LOOKUP_TIMEOUT;
+        for (outcome, end, timeout, has_answer) in [
+            (Err(NO_RESPONSE), start, Duration::MAX, false),
+            (Err(NO_RESPONSE), late, RECHECK_DELAY, false),
+            (Ok(answer), late, STALE_ANSWER_DELAY, true),
+            (Err(NO_RESPONSE), late, RECHECK_DELAY, true),
+            (Ok(None), start, Duration::MAX, false),
+        ] {
+            entry.record(&outcome, start, end);
+            assert_eq!((entry.query_timeout(end), entry.last_answer.is_some()), (timeout, has_answer));
+            assert!(entry.query_timeout(end + RECHECK_PERIOD) > RECHECK_DELAY);
+        }
+        assert!(!entry.is_useful(start));
+    }
+}
