@@ -28,6 +28,31 @@ const DATA: [&str; 16] = [
     "backup",
     "backups",
 ];
+/// Folders of dependencies and compiled code. A volume would keep those of the first build.
+const BUILD_OUTPUT: &[&str] = &[
+    "node_modules",
+    "bower_components",
+    "vendor",
+    "venv",
+    ".venv",
+    "__pycache__",
+    ".bundle",
+    "deps",
+    "_build",
+    "build",
+    "dist",
+    "target",
+    "bin",
+    "obj",
+    ".next",
+    ".nuxt",
+    ".output",
+    ".svelte-kit",
+    ".angular",
+    ".yarn",
+    ".pnpm-store",
+    ".gradle",
+];
 /// Folders of the host that no volume can stand for.
 const SYSTEM: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc", "/lib", "/usr", "/var/lib/docker"];
@@ -75,9 +100,16 @@ pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>
                 let what = "the folder of the build is not mounted: the container has the files that the Dockerfile copies";
                 notes.lost(one.line, &key, what);
             }
-            // It only keeps that mount from hiding a folder of the image, such as `node_modules`.
             Kind::Volume
-                if one.source.is_empty() && code.iter().any(|code| is_within(&one.path, &code.path)) => {}
+                if code.iter().any(|code| is_build_output(one, code))
+                    && !had_volume(&one.path, draft, project) =>
+            {
+                let what = format!(
+                    "`{}` gets no volume, so that it has each build's files: if it holds data, name the volume",
+                    one.path
+                );
+                notes.lost(one.line, &key, what);
+            }
             Kind::Volume => add_volume(draft, one, &key, project),
             Kind::Bind => bind(draft, one, &key, project, notes),
             Kind::Tmpfs => tmpfs(draft, (one.line, &key), &one.path, notes),
@@ -137,6 +169,13 @@ fn is_source_code(one: &Attachment, draft: &Draft, project: &Project<'_>) -> boo
     let Some(Container::Build(build)) = &draft.service.container else { return false };
     let is_code = one.source == build.context || one.source == join(&build.context, "src");
     one.kind == Kind::Bind && is_code && !had_volume(&one.path, draft, project)
+}
+
+/// Whether an anonymous volume only keeps the mount of the code from hiding a folder of the image.
+fn is_build_output(one: &Attachment, code: &Attachment) -> bool {
+    let inner = one.path.strip_prefix(&code.path).filter(|_| is_within(&one.path, &code.path));
+    one.source.is_empty()
+        && inner.is_some_and(|inner| inner.split('/').any(|name| BUILD_OUTPUT.contains(&name)))
 }
 
 /// Whether the deployed service has a volume there. What is in the local folder today must not take it away.

@@ -60,6 +60,16 @@ fn port(manifest: &Manifest, name: &str) -> (Option<u16>, Protocol) {
 }
 
 #[test]
+fn an_anonymous_volume_below_the_code_is_kept_unless_it_is_for_dependencies() {
+    let text = "services: { web: { build: ., volumes: ['.:/app', /app/storage, /app/ui/node_modules] } }";
+    let (manifest, import) = deployed(text, &[("Dockerfile", "FROM node")]);
+    let paths =
+        Vec::from_iter(service(&manifest, "web").volumes.iter().map(|volume| volume.path_in_container()));
+    assert_eq!(paths, ["/app/storage"]);
+    assert!(has_note(&import, 1, "`/app/ui/node_modules` gets no volume"));
+}
+
+#[test]
 fn an_app_with_databases_is_deployed_as_it_is() {
     let (manifest, import) = deployed(STACK, BESIDE);
     assert_eq!(to_do(&import), [""; 0]);
