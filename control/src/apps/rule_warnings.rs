@@ -196,7 +196,7 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
     })
 }
 
-/// The hosts of each earlier version of the app that had a revision.
+/// The hosts of each earlier version of the app that had a revision. The newest checkpoint comes last.
 pub(super) fn former_hosts(change: &Change<'_>, stored: &App, revision: &Revision) -> Vec<Vec<HostSpec>> {
     let checkpoints = history::checkpoints(change, &stored.org, &stored.app).into_iter();
     let replaced = checkpoints.filter(|one| one.services.values().any(|id| *id == revision.id));
@@ -206,7 +206,7 @@ pub(super) fn former_hosts(change: &Change<'_>, stored: &App, revision: &Revisio
         deploy.rollback.iter().flat_map(|rollback| &rollback.reverted).any(|(_, id)| *id == revision.id)
     };
     let reverted = deploys.filter(has_reverted).filter_map(|deploy| deploy.hosts_before);
-    replaced.map(|checkpoint| checkpoint.hosts).chain(reverted).collect()
+    reverted.chain(replaced.map(|checkpoint| checkpoint.hosts)).collect()
 }
 
 /// A service that gets new code.

@@ -534,11 +534,12 @@ async fn the_rollback_of_a_service_does_not_open_it_without_its_protections() {
 }
 
 #[tokio::test]
-async fn the_rollback_of_a_service_does_not_serve_code_without_the_guards_that_it_always_had() {
+async fn the_rollback_of_a_service_does_not_serve_code_without_the_guards_that_it_had_last() {
     let open = |code| services(&[("web", code, true), ("login", code, false)]);
     let closed = || guarded(open("1"), "shop.localhost");
     for (apps, service, expected) in [
         (vec![closed(), open("2")], "web", 409),
+        (vec![open("1"), closed(), open("2")], "web", 409),
         (vec![closed(), open("2")], "login", 202),
         (vec![closed(), open("1"), open("2")], "web", 202),
     ] {

@@ -176,7 +176,7 @@ fn check_alone(
     if is_manifest_2(&app.services) { Err(DeployRejection::NotRestorable(why)) } else { Ok(vec![why]) }
 }
 
-/// Describes code that visitors would reach without guards that it has always had. For `manifest = 1`,
+/// Describes code that visitors would reach without the guards behind which it ran last. For `manifest = 1`,
 /// [`rule_warnings::of_revision`] warns of it.
 fn unguarded(change: &Change<'_>, app: &CompiledApp, revision: &Revision) -> Option<String> {
     let Revision { cluster: ClusterName { org, service: name, .. }, spec, number, .. } = revision;
@@ -185,7 +185,7 @@ fn unguarded(change: &Change<'_>, app: &CompiledApp, revision: &Revision) -> Opt
     let stored =
         change.get::<App>(AppKey(org, &app.app)).filter(|_| is_visited && is_manifest_2(&app.services))?;
     let former = rule_warnings::former_hosts(change, &stored, revision);
-    (!former.is_empty() && former.iter().all(|hosts| guards::lacks_any(&app.hosts, hosts)))
+    guards::lacks_any(&app.hosts, former.last()?)
         .then(|| format!("revision {number} of `{name}` came with protections that the app no longer has"))
 }
 
