@@ -5,7 +5,7 @@
 //! lookup goes on.
 
 use super::Mesh;
-use super::lookup::{LOOKUP_TIMEOUT, NO_RESPONSE};
+use super::lookup::NO_RESPONSE;
 use crate::outbound::names::MeshName;
 use atoll_model::{ClusterName, InstanceId};
 use atoll_proxy::ProxyMetrics;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 const NAMES_MAX: usize = 1024;
 /// How long a query waits before it gets a stale answer. That covers a round trip to most regions.
 pub(crate) const STALE_ANSWER_DELAY: Duration = Duration::from_millis(300);
-/// The same after a lookup of the name has timed out, and for how long that counts.
+/// The same after a lookup of the name has failed, and for how long that counts.
 const RECHECK_DELAY: Duration = Duration::from_millis(10);
 const RECHECK_PERIOD: Duration = Duration::from_secs(5);
 
@@ -43,34 +43,34 @@ pub(super) struct NameCache(RefCell<HashMap<MeshName, Entry>>);
 #[derive(Debug, Default)]
 struct Entry {
     last_answer: Option<ResolvedName>,
-    timed_out_at: Option<Instant>,
+    failed_at: Option<Instant>,
     lookup: Option<watch::Receiver<Option<Outcome>>>,
 }
 
 impl Entry {
-    fn has_timed_out(&self, now: Instant) -> bool {
-        self.timed_out_at.is_some_and(|at| now < at + RECHECK_PERIOD)
+    fn has_failed(&self, now: Instant) -> bool {
+        self.failed_at.is_some_and(|at| now < at + RECHECK_PERIOD)
     }
 
     /// How long a query waits for the lookup.
     fn query_timeout(&self, now: Instant) -> Duration {
         match self.last_answer {
-            _ if self.has_timed_out(now) => RECHECK_DELAY,
+            _ if self.has_failed(now) => RECHECK_DELAY,
             Some(_) => STALE_ANSWER_DELAY,
             None => Duration::MAX,
         }
     }
 
-    fn record(&mut self, outcome: &Outcome, start: Instant, now: Instant) {
+    fn record(&mut self, outcome: &Outcome, now: Instant) {
         self.lookup = None;
-        self.timed_out_at = (outcome.is_err() && now >= start + LOOKUP_TIMEOUT).then_some(now);
+        self.failed_at = outcome.is_err().then_some(now);
         if let Ok(answer) = outcome {
             self.last_answer.clone_from(answer);
         }
     }
 
     fn is_useful(&self, now: Instant) -> bool {
-        self.last_answer.is_some() || self.lookup.is_some() || self.has_timed_out(now)
+        self.last_answer.is_some() || self.lookup.is_some() || self.has_failed(now)
     }
 }
 
@@ -84,10 +84,10 @@ impl NameCache {
         entries.len() < NAMES_MAX || entries.contains_key(name)
     }
 
-    fn record(&self, name: &MeshName, outcome: &Outcome, start: Instant) {
+    fn record(&self, name: &MeshName, outcome: &Outcome) {
         let (mut entries, now) = (self.0.borrow_mut(), Instant::now());
         let Some(entry) = entries.get_mut(name) else { return };
-        entry.record(outcome, start, now);
+        entry.record(outcome, now);
         if !entry.is_useful(now) {
             entries.remove(name);
         }
@@ -112,19 +112,19 @@ impl Mesh {
             return self.locate(own, name).await;
         }
         let (mut lookup, timeout, stale) = {
-            let (mut entries, start) = (self.names.0.borrow_mut(), Instant::now());
+            let mut entries = self.names.0.borrow_mut();
             let entry = entries.entry(name.clone()).or_default();
             let lookup = entry.lookup.get_or_insert_with(|| {
                 let (mesh, own, name) = (Rc::clone(self), own.clone(), name.clone());
                 let (sender, receiver) = watch::channel(None);
                 spawn_task("name lookup", metrics, async move {
                     let outcome = mesh.locate(&own, &name).await;
-                    mesh.names.record(&name, &outcome, start);
+                    mesh.names.record(&name, &outcome);
                     sender.send_replace(Some(outcome));
                 });
                 receiver
             });
-            (lookup.clone(), entry.query_timeout(start), entry.last_answer.clone())
+            (lookup.clone(), entry.query_timeout(Instant::now()), entry.last_answer.clone())
         };
         let outcome = async { lookup.wait_for(Option::is_some).await.ok()?.clone() };
         let outcome = tokio::time::timeout(timeout, outcome).await.ok().flatten().unwrap_or(Err(NO_RESPONSE));
@@ -158,22 +158,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_wait_less_while_lookups_time_out() {
+    fn queries_wait_less_while_lookups_fail() {
         let name = MeshName::from("acme/shop/db".parse::<ClusterName>().unwrap());
         let answer = Some(ResolvedName { name, has_service_address: false });
-        let (start, mut entry) = (Instant::now(), Entry::default());
-        let late = start + LOOKUP_TIMEOUT;
-        for (outcome, end, timeout, has_answer) in [
-            (Err(NO_RESPONSE), start, Duration::MAX, false),
-            (Err(NO_RESPONSE), late, RECHECK_DELAY, false),
-            (Ok(answer), late, STALE_ANSWER_DELAY, true),
-            (Err(NO_RESPONSE), late, RECHECK_DELAY, true),
-            (Ok(None), start, Duration::MAX, false),
+        let (now, mut entry) = (Instant::now(), Entry::default());
+        for (outcome, timeout, has_answer) in [
+            (Err(NO_RESPONSE), RECHECK_DELAY, false),
+            (Ok(answer), STALE_ANSWER_DELAY, true),
+            (Err(NO_RESPONSE), RECHECK_DELAY, true),
+            (Ok(None), Duration::MAX, false),
         ] {
-            entry.record(&outcome, start, end);
-            assert_eq!((entry.query_timeout(end), entry.last_answer.is_some()), (timeout, has_answer));
-            assert!(entry.query_timeout(end + RECHECK_PERIOD) > RECHECK_DELAY);
+            entry.record(&outcome, now);
+            assert_eq!((entry.query_timeout(now), entry.last_answer.is_some()), (timeout, has_answer));
+            assert!(entry.query_timeout(now + RECHECK_PERIOD) > RECHECK_DELAY);
         }
-        assert!(!entry.is_useful(start));
+        assert!(!entry.is_useful(now));
     }
 }
