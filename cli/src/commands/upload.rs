@@ -178,7 +178,12 @@ async fn pack_containers(
         let packed =
             tokio::task::spawn_blocking(move || mounts::bundle(&folder, &wanted, image.as_deref())).await;
         let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
-        let packed = packed.map_err(|error| wrong_key(manifest, service, "mount", &error))?;
+        let packed = packed.map_err(|error| match wrong_key(manifest, service, "mount", &error) {
+            failure if error.is_outward_link() => failure.fix(
+                "make the link relative, to a file that is mounted too; or copy the folder into the image with a Dockerfile",
+            ),
+            failure => failure,
+        })?;
         say_passed(service, &packed.passed);
         all.insert(service.clone(), Arc::new(packed));
     }

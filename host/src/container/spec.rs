@@ -102,8 +102,14 @@ pub(crate) fn create_mount_points(folder: &Mount, mounts: &[Mount], tmpfs: &[Str
             path.push(name);
             match fs::symlink_metadata(&path) {
                 Ok(existing) if existing.is_dir() => continue,
-                // The app's links are not followed here: the engine resolves them within the container.
-                Ok(_) => break,
+                // A link is followed only within the folder.
+                Ok(_) => match path.canonicalize() {
+                    Ok(target) if target.is_dir() && target.starts_with(&folder.source) => {
+                        path = target;
+                        continue;
+                    }
+                    _ => break,
+                },
                 Err(_) if is_file && components.peek().is_none() => drop(fs::File::create_new(&path)?),
                 Err(_) => fs::create_dir(&path)?,
             }
@@ -283,10 +289,11 @@ mod tests {
     #[test]
     fn mount_points_are_made_only_within_the_uploaded_folder() {
         let (top, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (source, file) = (top.path().join("html"), top.path().join("file"));
+        let (source, file) = (top.path().canonicalize().unwrap().join("html"), top.path().join("file"));
         fs::create_dir(&source).unwrap();
         fs::write(&file, "").unwrap();
         std::os::unix::fs::symlink(outside.path(), source.join("link")).unwrap();
+        std::os::unix::fs::symlink("a", source.join("current")).unwrap();
         let at = |source: &Path, target: &str| Mount {
             source: source.into(),
             target: target.into(),
@@ -297,6 +304,7 @@ mod tests {
             at(&file, "/www/a/b.conf"),
             at(top.path(), "/www/media"),
             at(top.path(), "/www/link/x"),
+            at(top.path(), "/www/current/state"),
             at(top.path(), "/www/../escape"),
             at(top.path(), "/www2/other"),
         ];
@@ -307,7 +315,8 @@ mod tests {
                 && source.join("media").is_dir()
         );
         let count = |folder: &Path| fs::read_dir(folder).unwrap().count();
-        assert_eq!([&source, top.path(), outside.path()].map(count), [3, 2, 0]);
+        assert_eq!([&source, top.path(), outside.path()].map(count), [4, 2, 0]);
+        assert!(source.join("a/state").is_dir());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Packs the files that a container mounts.
 
-use atoll_bundle::{Entry, List, PackError, PackedBundle, pack};
+use atoll_bundle::{Entry, List, ListError, PackError, PackedBundle, pack};
 use atoll_model::container::FileMount;
 use atoll_model::files::{FilePatternError, Files};
 use std::path::Path;
@@ -13,7 +13,14 @@ pub(super) enum MountError {
     #[error(transparent)]
     Pack(#[from] PackError),
     #[error(transparent)]
-    List(#[from] atoll_bundle::ListError),
+    List(#[from] ListError),
+}
+
+impl MountError {
+    /// Whether a link leads out of the mounted files.
+    pub(super) const fn is_outward_link(&self) -> bool {
+        matches!(self, Self::Pack(PackError::List(ListError::Target { .. } | ListError::Leaves { .. })))
+    }
 }
 
 /// A bundle with the sources below [`FileMount::FOLDER`], and the layout of the image if the deploy has built it. Blocks.
