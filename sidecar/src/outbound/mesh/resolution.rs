@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 /// Beyond this many names, queries for further ones wait for their lookups.
 const NAMES_MAX: usize = 1024;
-/// How long a query waits before it gets a stale answer. That covers a round trip to most regions.
+/// How long a lookup may take before queries get a stale answer. That covers a round trip to most regions.
 pub(crate) const STALE_ANSWER_DELAY: Duration = Duration::from_millis(300);
 /// The same after a lookup of the name has failed, and for how long that counts.
 const RECHECK_DELAY: Duration = Duration::from_millis(10);
@@ -44,7 +44,13 @@ pub(super) struct NameCache(RefCell<HashMap<MeshName, Entry>>);
 struct Entry {
     last_answer: Option<ResolvedName>,
     failed_at: Option<Instant>,
-    lookup: Option<watch::Receiver<Option<Outcome>>>,
+    lookup: Option<PendingLookup>,
+}
+
+#[derive(Debug)]
+struct PendingLookup {
+    start: Instant,
+    outcome: watch::Receiver<Option<Outcome>>,
 }
 
 impl Entry {
@@ -54,9 +60,10 @@ impl Entry {
 
     /// How long a query waits for the lookup.
     fn query_timeout(&self, now: Instant) -> Duration {
+        let age = self.lookup.as_ref().map_or(Duration::ZERO, |lookup| now - lookup.start);
         match self.last_answer {
             _ if self.has_failed(now) => RECHECK_DELAY,
-            Some(_) => STALE_ANSWER_DELAY,
+            Some(_) => STALE_ANSWER_DELAY.saturating_sub(age),
             None => Duration::MAX,
         }
     }
@@ -122,9 +129,9 @@ impl Mesh {
                     mesh.names.record(&name, &outcome);
                     sender.send_replace(Some(outcome));
                 });
-                receiver
+                PendingLookup { start: Instant::now(), outcome: receiver }
             });
-            (lookup.clone(), entry.query_timeout(Instant::now()), entry.last_answer.clone())
+            (lookup.outcome.clone(), entry.query_timeout(Instant::now()), entry.last_answer.clone())
         };
         let outcome = async { lookup.wait_for(Option::is_some).await.ok()?.clone() };
         let outcome = tokio::time::timeout(timeout, outcome).await.ok().flatten().unwrap_or(Err(NO_RESPONSE));
@@ -164,7 +171,7 @@ mod tests {
         let (now, mut entry) = (Instant::now(), Entry::default());
         for (outcome, timeout, has_answer) in [
             (Err(NO_RESPONSE), RECHECK_DELAY, false),
-            (Ok(answer), STALE_ANSWER_DELAY, true),
+            (Ok(answer.clone()), STALE_ANSWER_DELAY, true),
             (Err(NO_RESPONSE), RECHECK_DELAY, true),
             (Ok(None), Duration::MAX, false),
         ] {
@@ -173,5 +180,13 @@ mod tests {
             assert!(entry.query_timeout(now + RECHECK_PERIOD) > RECHECK_DELAY);
         }
         assert!(!entry.is_useful(now));
+
+        entry.record(&Ok(answer), now);
+        entry.lookup = Some(PendingLookup { start: now, outcome: watch::channel(None).1 });
+        assert_eq!(
+            entry.query_timeout(now + STALE_ANSWER_DELAY),
+            Duration::ZERO,
+            "only the first query waits"
+        );
     }
 }
