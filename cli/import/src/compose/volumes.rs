@@ -10,12 +10,11 @@ use crate::tree::{Fields, LocatedText, Node};
 use atoll_model::container::{ContainerSpec, FileMount};
 
 /// Words in the paths of folders that programs write to.
-const DATA: [&str; 16] = [
+const DATA: [&str; 15] = [
     "data",
     "pgdata",
     "db",
     "database",
-    "lib",
     "storage",
     "uploads",
     "upload",
@@ -205,20 +204,27 @@ fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, n
     let is_file =
         kind == PathKind::File || kind == PathKind::Missing && has_extension(source) && has_extension(path);
     let words = |path: &str| path.split(['/', '-', '_']).any(|word| DATA.contains(&word));
-    let is_setting = is_within(path, "/etc") || path.contains("initdb");
-    let is_data = kind != PathKind::Folder || !is_setting && (words(&name(source)) || words(path));
+    let is_setting = is_within(path, "/etc") || path.contains("initdb") || name(path) == "migrations";
+    let is_state = is_within(path, "/var/lib") || words(&name(source)) || words(path);
+    let is_data = kind != PathKind::Folder || !is_setting && is_state;
     if !is_read_only && is_file && [".db", ".sqlite", ".sqlite3"].iter().any(|end| source.ends_with(end)) {
         notes.todo(*line, key, "a single file can't be writable: mount its folder instead");
     } else if !is_read_only
         && !is_file
         && (is_data || !is_within(source, ".") || had_volume(&one.path, draft, project))
     {
-        if kind == PathKind::Folder && !had_volume(&one.path, draft, project) {
-            notes.assumed(
+        let alternative = "If it holds only code or settings, mount it with `ro`";
+        if kind == PathKind::Folder && had_volume(&one.path, draft, project) {
+            notes.lost(
                 *line,
                 key,
-                format!("`{source}` becomes an empty volume: copy its files in with `atoll exec`"),
+                format!("`{source}` is a volume, so its files here are not deployed. {alternative}"),
             );
+        } else if kind == PathKind::Folder {
+            let what = format!(
+                "`{source}` becomes an empty volume: copy its files in with `atoll exec`. {alternative}"
+            );
+            notes.assumed(*line, key, what);
         }
         add_volume(draft, one, key, project);
     } else {

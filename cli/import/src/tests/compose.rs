@@ -70,6 +70,17 @@ fn an_anonymous_volume_below_the_code_is_kept_unless_it_is_for_dependencies() {
 }
 
 #[test]
+fn folders_of_code_are_uploaded_whatever_their_paths() {
+    let text = "services: { web: { image: a, volumes: ['./lib:/app/lib', './sql:/app/db/migrations', './pg:/var/lib/pg'] } }";
+    let (manifest, _) = deployed(text, &[("lib/a.rb", ""), ("sql/a.sql", ""), ("pg/PG_VERSION", "")]);
+    let web = service(&manifest, "web");
+    assert_eq!(
+        (web.container.mounts.len(), web.volumes[0].path_in_container()),
+        (2, "/var/lib/pg".to_owned())
+    );
+}
+
+#[test]
 fn an_app_with_databases_is_deployed_as_it_is() {
     let (manifest, import) = deployed(STACK, BESIDE);
     assert_eq!(to_do(&import), [""; 0]);
