@@ -43,6 +43,7 @@ pub(crate) struct HostMetrics {
     /// Connections, flows and names that sidecars have refused their instances.
     egress_refused: Counter,
     egress_certificates: Counter,
+    name_evictions: Counter,
     /// The limits that sidecars have found from their instances' latency.
     concurrency_limits: Family<InstanceLabels, Gauge>,
     /// Requests that have found no room within those.
@@ -82,6 +83,10 @@ impl HostMetrics {
             egress_certificates: counter(
                 "atoll_host_egress_certificates",
                 "Certificates that sidecars issued for TLS inspection. It keeps rising if their caches overflow",
+            ),
+            name_evictions: counter(
+                "atoll_host_name_evictions",
+                "Names of instances that sidecars evicted from their full caches",
             ),
             check_failures: counter("atoll_host_check_failures", "Checks that failed"),
             sidecar_starts: counter("atoll_host_sidecar_starts", "Sidecars started"),
@@ -146,6 +151,7 @@ impl HostMetrics {
         self.calls_refused.inc_by(now.calls_refused.saturating_sub(before.calls_refused));
         self.egress_refused.inc_by(now.egress_refused.saturating_sub(before.egress_refused));
         self.egress_certificates.inc_by(now.egress_certificates.saturating_sub(before.egress_certificates));
+        self.name_evictions.inc_by(now.name_evictions.saturating_sub(before.name_evictions));
         self.concurrency_refused.inc_by(now.concurrency_refused.saturating_sub(before.concurrency_refused));
     }
 

@@ -243,6 +243,7 @@ fn without_counts(status: &SidecarStatus) -> SidecarStatus {
         calls_refused: 0,
         egress_refused: 0,
         egress_certificates: 0,
+        name_evictions: 0,
         requests: 0,
         failures: 0,
         stalls: Vec::new(),

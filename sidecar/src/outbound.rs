@@ -105,6 +105,7 @@ impl Outbound {
         status.calls_near = counts.near.get();
         status.calls_by_gateway = counts.by_gateway.get();
         status.calls_failed = counts.failed.get();
+        status.name_evictions = self.caller.mesh.names.evictions.get();
         status.egress_refused = self.caller.refusals.count();
         status.egress_certificates = self.caller.egress.borrow().certificates_issued();
         self.capture.tell(status) || news

@@ -65,7 +65,7 @@ pub(crate) struct Mesh {
     /// The app of the instance, if that has a network identity.
     identity_app: RefCell<Option<AppName>>,
     ports: PortCache,
-    names: NameCache,
+    pub(crate) names: NameCache,
     pub(crate) counts: Counts,
 }
 

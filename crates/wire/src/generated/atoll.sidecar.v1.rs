@@ -436,6 +436,9 @@ pub struct SidecarStatus {
     /// As in InstanceStats.
     #[prost(uint64, repeated, tag = "28")]
     pub stalls: ::prost::alloc::vec::Vec<u64>,
+    /// Names of instances that the sidecar has evicted from its full cache.
+    #[prost(uint64, tag = "29")]
+    pub name_evictions: u64,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -11,13 +11,13 @@ use atoll_model::{ClusterName, InstanceId};
 use atoll_proxy::ProxyMetrics;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::net::workers::spawn_task;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Beyond this many names, queries for further ones wait for their lookups.
+/// Beyond this many names, the least recently used one is evicted.
 const NAMES_MAX: usize = 1024;
 /// How long a lookup may take before queries get a stale answer. That covers a round trip to most regions.
 pub(crate) const STALE_ANSWER_DELAY: Duration = Duration::from_millis(300);
@@ -25,7 +25,7 @@ pub(crate) const STALE_ANSWER_DELAY: Duration = Duration::from_millis(300);
 const RECHECK_DELAY: Duration = Duration::from_millis(10);
 const RECHECK_PERIOD: Duration = Duration::from_secs(5);
 
-/// What a name stands for.
+/// The answer to a query, before it is given an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ResolvedName {
     /// For an instance, its full name in its present region.
@@ -38,11 +38,15 @@ pub(crate) struct ResolvedName {
 type Outcome = Result<Option<ResolvedName>, LocalReply>;
 
 #[derive(Debug, Default)]
-pub(super) struct NameCache(RefCell<HashMap<MeshName, Entry>>);
+pub(crate) struct NameCache {
+    entries: RefCell<HashMap<MeshName, Entry>>,
+    pub(crate) evictions: Cell<u64>,
+}
 
 #[derive(Debug, Default)]
 struct Entry {
     last_answer: Option<ResolvedName>,
+    queried_at: Option<Instant>,
     failed_at: Option<Instant>,
     lookup: Option<PendingLookup>,
 }
@@ -82,17 +86,23 @@ impl Entry {
 }
 
 impl NameCache {
-    /// Whether a name has an entry, or can get one. Instances come and go, so a full cache starts again.
-    fn admits(&self, name: &MeshName) -> bool {
-        let mut entries = self.0.borrow_mut();
+    /// Gives a name an entry, unless all others have a pending lookup. Instances come and go, and the names that are
+    /// still in use are those that an outage needs.
+    fn admit(&self, name: &MeshName, now: Instant) -> bool {
+        let mut entries = self.entries.borrow_mut();
         if entries.len() >= NAMES_MAX && !entries.contains_key(name) {
-            entries.retain(|_, entry| entry.lookup.is_some());
+            let idle = entries.iter().filter(|(_, entry)| entry.lookup.is_none());
+            let Some((oldest, _)) = idle.min_by_key(|(_, entry)| entry.queried_at) else { return false };
+            let oldest = oldest.clone();
+            entries.remove(&oldest);
+            self.evictions.update(|count| count + 1);
         }
-        entries.len() < NAMES_MAX || entries.contains_key(name)
+        entries.entry(name.clone()).or_default().queried_at = Some(now);
+        true
     }
 
     fn record(&self, name: &MeshName, outcome: &Outcome) {
-        let (mut entries, now) = (self.0.borrow_mut(), Instant::now());
+        let (mut entries, now) = (self.entries.borrow_mut(), Instant::now());
         let Some(entry) = entries.get_mut(name) else { return };
         entry.record(outcome, now);
         if !entry.is_useful(now) {
@@ -115,11 +125,11 @@ impl Mesh {
         metrics: &ProxyMetrics,
     ) -> Outcome {
         // Every region knows the names of services.
-        if (name.selector.is_none() && !is_instance_id(name)) || !self.names.admits(name) {
+        if (name.selector.is_none() && !is_instance_id(name)) || !self.names.admit(name, Instant::now()) {
             return self.locate(own, name).await;
         }
         let (mut lookup, timeout, stale) = {
-            let mut entries = self.names.0.borrow_mut();
+            let mut entries = self.names.entries.borrow_mut();
             let entry = entries.entry(name.clone()).or_default();
             let lookup = entry.lookup.get_or_insert_with(|| {
                 let (mesh, own, name) = (Rc::clone(self), own.clone(), name.clone());
@@ -163,6 +173,19 @@ impl Mesh {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn a_full_cache_keeps_the_names_in_use() {
+        let name = |n: usize| MeshName::from(format!("acme/shop/s{n}").parse::<ClusterName>().unwrap());
+        let (cache, mut now) = (NameCache::default(), Instant::now());
+        for n in 1..NAMES_MAX + 10 {
+            now += Duration::from_secs(1);
+            assert!(cache.admit(&name(n), now) && cache.admit(&name(0), now));
+        }
+        let has = |n| cache.entries.borrow().contains_key(&name(n));
+        assert_eq!([has(0), has(10), has(11)], [true, false, true]);
+        assert_eq!((cache.entries.borrow().len(), cache.evictions.get()), (NAMES_MAX, 10));
+    }
 
     #[test]
     fn queries_wait_less_while_lookups_fail() {
