@@ -58,7 +58,7 @@ pub(crate) fn of_deploy(
         return warnings;
     };
     if omits_hosts(change, org, app) {
-        let omitted = match protections::lacks_any(&standing_hosts(change, org, &stored), &app.hosts) {
+        let omitted = match protections::may_admit_more(&standing_hosts(change, org, &stored), &app.hosts) {
             true => "the protections of the manifest that the app does not have yet",
             false => "the manifest's changes of `[[host]]`",
         };
@@ -188,7 +188,7 @@ fn separate_releases(replaced: &[Replacement<'_>]) -> Option<String> {
 
 /// Warns if a revision that is deployed alone once ran behind protections that are gone.
 pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision) -> Option<String> {
-    former_hosts(change, stored, revision).iter().any(|hosts| protections::lacks_any(&stored.hosts, hosts)).then(|| {
+    former_hosts(change, stored, revision).iter().any(|hosts| protections::may_admit_more(&stored.hosts, hosts)).then(|| {
         format!(
             "revision {} came with protections that the app no longer has; to restore them, deploy its manifest",
             revision.number

@@ -23,7 +23,7 @@ fn refuses(route: &RouteSpec) -> bool {
 }
 
 /// Whether `after` may let clients in that `before` keeps out: by a guard, by the edges that serve it, or by a route.
-pub(in crate::apps) fn lacks_any(after: &[HostSpec], before: &[HostSpec]) -> bool {
+pub(in crate::apps) fn may_admit_more(after: &[HostSpec], before: &[HostSpec]) -> bool {
     let is_opened = |old: &HostSpec| {
         let new = || after.iter().filter(|new| new.domains == old.domains);
         let is_removed = |route| new().all(|new| !new.routes.contains(route));
