@@ -16,10 +16,11 @@ use self::backends::{Backends, PUBLIC_LOOPBACK, source_address};
 use self::outcomes::{Outcomes, PendingRequest, RequestState};
 use self::revocation::{Grant, GrantScope, OpenConnections};
 use self::utilization::Utilization;
+use crate::refusals::RefusalLog;
 use crate::state::{InboundConfig, InboundPort};
 use crate::telemetry::Telemetry;
 use crate::telemetry::commands::CommandTap;
-use atoll_identity::{PeerIdentity, SpiffeId};
+use atoll_identity::{PeerIdentity, SpiffeId, SpiffeKind};
 use atoll_model::{ClusterName, Hop, Reason, RequestLimits};
 use atoll_process::network::{PortBinding, connect, connect_udp};
 use atoll_protocols::database::Sender;
@@ -68,6 +69,7 @@ pub(crate) struct Inbound {
     own_id: SpiffeId,
     /// Number of requests that the access check has refused.
     denied_requests: Cell<u64>,
+    refusals: RefusalLog,
     connections: OpenConnections,
     pub(crate) outcomes: Rc<Outcomes>,
     utilization: Utilization,
@@ -118,6 +120,8 @@ impl Inbound {
     ) -> Self {
         let backends = Backends::new(requests_max, metrics.clone());
         let load = Load::new(requests_max, serving.limits.concurrency);
+        let refusals = RefusalLog::new("call");
+        refusals.write_to(&serving.output_file);
         Self {
             adaptive: RefCell::new(is_adaptive(&serving).then(AdaptiveLimit::new)),
             rest: ScaleToZero::new(serving.rest, requests_max),
@@ -130,6 +134,7 @@ impl Inbound {
             telemetry,
             own_id,
             denied_requests: Cell::new(0),
+            refusals,
             connections: OpenConnections::default(),
             outcomes: Rc::default(),
             utilization: Utilization::default(),
@@ -141,6 +146,7 @@ impl Inbound {
     pub(crate) fn update(&self, serving: InboundConfig) {
         let before = self.serving.replace(serving);
         let serving = self.serving.borrow();
+        self.refusals.write_to(&serving.output_file);
         self.load.set_limits(serving.limits.concurrency);
         let known = self.adaptive.take();
         self.adaptive.replace(is_adaptive(&serving).then(|| known.unwrap_or_else(AdaptiveLimit::new)));
@@ -263,6 +269,18 @@ impl Inbound {
         self.load.admit(is_last_resort, self.rest.patience(hold)).await.map_err(unsent)
     }
 
+    /// Tells the app's developer of a caller that `[[allow]]` leaves out: to that caller, a refused TCP connection looks
+    /// like a closed port. Names of other organizations stay out of the app's log.
+    fn note_refusal(&self, asked: &LoggedRequest, peer: Option<&PeerIdentity>, why: DenyCause) {
+        let named = || SpiffeId::parse(asked.caller.as_ref()?.to_str().ok()?).ok();
+        let caller = peer.and_then(|peer| if peer.id.is_node() { named() } else { Some(peer.id.clone()) });
+        if let Some(SpiffeKind::Workload(caller)) = caller.map(|id| id.kind())
+            && caller.org == self.serving.borrow().cluster.org
+        {
+            self.refusals.note(&format!("from {caller}"), &why.to_string());
+        }
+    }
+
     /// Logs a failure with its request and caller, a few a second.
     fn log(
         &self,
@@ -272,6 +290,9 @@ impl Inbound {
     ) {
         if *reason == Reason::ClientGone {
             return;
+        }
+        if let Some(why @ DenyCause::Policy(_)) = why {
+            self.note_refusal(asked, peer, *why);
         }
         let Some(left_out) = self.failures.take(Instant::now()) else {
             return;

@@ -10,6 +10,7 @@ mod config;
 mod host_link;
 mod inbound;
 mod outbound;
+mod refusals;
 mod sidecar;
 mod state;
 mod telemetry;

@@ -7,7 +7,6 @@ mod http;
 mod listeners;
 mod mesh;
 mod names;
-mod refusals;
 mod tcp;
 mod xds;
 
@@ -15,6 +14,7 @@ use self::capture::Capture;
 use self::http::Caller;
 use self::listeners::Listeners;
 use self::mesh::Mesh;
+use crate::refusals::RefusalLog;
 use crate::telemetry::Telemetry;
 use atoll_identity::Identity;
 use atoll_model::ClusterName;
@@ -56,7 +56,7 @@ impl Outbound {
             metrics,
             telemetry,
             failures: LogSampler::default(),
-            refusals: refusals::RefusalLog::default(),
+            refusals: RefusalLog::new("egress"),
         });
         let listeners = Listeners::new(Rc::clone(&caller), connections_max);
         let capture = Capture::new(Rc::clone(&caller), listeners.limits());

@@ -65,6 +65,8 @@ pub(crate) struct InboundConfig {
     pub(crate) own_address: Option<Ipv4Addr>,
     /// The app's other services that may form a cluster with this one.
     cluster_peers: Vec<String>,
+    /// The program's output. Empty: the instance is not isolated.
+    pub(crate) output_file: String,
     /// Limits for the requests to it.
     pub(crate) limits: RequestLimits,
     pub(crate) rest: ScaleToZeroConfig,
@@ -218,6 +220,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         network,
         own_address: own_address(state),
         cluster_peers: state.network.iter().flat_map(|network| network.cluster_peers.clone()).collect(),
+        output_file: state.network.as_ref().map(|network| network.output_file.clone()).unwrap_or_default(),
         limits,
     })
 }

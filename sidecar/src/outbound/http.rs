@@ -4,7 +4,7 @@ pub(super) mod egress;
 
 use super::mesh::SharedMesh;
 use super::names::{CallTarget, MeshName};
-use super::refusals::RefusalLog;
+use crate::refusals::RefusalLog;
 use crate::telemetry::Telemetry;
 use atoll_model::{ClusterName, Hop, Reason};
 use atoll_proxy::http::answer::{self, LocalReply};

@@ -16,7 +16,7 @@ pub(crate) use requests::forward;
 pub(crate) use tunnel::{EgressConnection, is_connect, open, tunnel};
 
 use super::Caller;
-use crate::outbound::refusals::RefusalLog;
+use crate::refusals::RefusalLog;
 use atoll_model::egress::InspectedEgress;
 use atoll_model::external::EgressRule;
 use atoll_model::{ClusterName, Hop, Reason, RequestLimits};

@@ -235,6 +235,8 @@ fn undeclared_ports_are_open_only_to_allowed_siblings() {
             "{caller}: {call}"
         );
     }
+    let logs = platform.atoll().run(&["logs", "shop/mail"]).expect_code(0).stdout;
+    assert_eq!(logs.matches("atoll: call refused: from globex/shop/api: ").count(), 1, "{logs}");
 }
 
 #[test]

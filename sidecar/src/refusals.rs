@@ -8,13 +8,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
-/// A destination appears once in this time.
+/// A peer appears once in this time.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Most lines in that time.
 const LINES_MAX: usize = 100;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RefusalLog {
+    /// What is refused, as the lines begin.
+    subject: &'static str,
     /// Empty: the instance is not isolated.
     output_file: RefCell<String>,
     window_start: Cell<Option<Instant>>,
@@ -23,6 +25,16 @@ pub(crate) struct RefusalLog {
 }
 
 impl RefusalLog {
+    pub(crate) fn new(subject: &'static str) -> Self {
+        Self {
+            subject,
+            output_file: RefCell::default(),
+            window_start: Cell::default(),
+            written: RefCell::default(),
+            count: Cell::default(),
+        }
+    }
+
     pub(crate) fn write_to(&self, output_file: &str) {
         output_file.clone_into(&mut self.output_file.borrow_mut());
     }
@@ -33,21 +45,21 @@ impl RefusalLog {
     }
 
     /// Writes the line before the program sees the refusal, so that it precedes the program's own error.
-    pub(crate) fn note(&self, destination: &str, why: &str) {
+    pub(crate) fn note(&self, peer: &str, why: &str) {
         self.count.set(self.count.get() + 1);
         let (mut written, path) = (self.written.borrow_mut(), self.output_file.borrow());
         if self.window_start.get().is_none_or(|start| start.elapsed() >= WINDOW) {
             self.window_start.set(Some(Instant::now()));
             written.clear();
         }
-        if written.len() >= LINES_MAX || !written.insert(destination.to_owned()) {
+        if written.len() >= LINES_MAX || !written.insert(peer.to_owned()) {
             return;
         }
-        info!(destination, why, "egress refused");
+        info!(peer, why, "{} refused", self.subject);
         if path.is_empty() {
             return;
         }
-        let line = format!("atoll: egress refused: {}: {why}\n", destination.escape_debug());
+        let line = format!("atoll: {} refused: {}: {why}\n", self.subject, peer.escape_debug());
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&*path);
         if let Err(cause) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
             warn!(%cause, "the program's output does not show a refusal");
