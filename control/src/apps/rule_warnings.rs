@@ -37,8 +37,10 @@ pub(crate) fn of_deploy(
     warnings.extend(replaced.iter().filter_map(late_opening));
     warnings.extend(replaced.iter().filter_map(changed_identity));
     let may_be_called = |one: &&Replacement<'_>| app.services.len() > 1 || !one.new.allow.is_empty();
+    let had_callers = |one: &&Replacement<'_>| present.len() > 1 || !one.old.allow.is_empty();
     let called = replaced.iter().filter(may_be_called);
-    warnings.extend(called.flat_map(|one| [new_ports_in_release(one), changed_ports(one)]).flatten());
+    warnings.extend(called.clone().filter_map(new_ports_in_release));
+    warnings.extend(called.filter(had_callers).filter_map(changed_ports));
     let Some(service) = only else {
         // If the hosts change too, an abort rolls the whole app back.
         let has_new_code =
