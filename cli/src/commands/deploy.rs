@@ -228,6 +228,7 @@ async fn show_plan(
         watch::send(&api, &app, &plan_query(service)).await.map_err(|failure| in_file(manifest, failure))?;
     preparation.correct(&mut answer);
     print_plan(&answer, global)?;
+    database_versions::warn(&api, manifest, service).await?;
     if exit_code && decode::<Plan>(&answer)?.changes.iter().any(changes_desired_state) {
         Err(Failure::silent(Exit::Changes))
     } else {

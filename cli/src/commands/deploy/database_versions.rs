@@ -15,6 +15,26 @@ pub(in crate::commands) fn version_in(manifest: &Manifest, service: &ServiceName
 
 /// Refuses to stop a healthy database for a version that can't read its data.
 pub(super) async fn check(api: &Api, manifest: &Manifest, only: Option<&ServiceName>) -> Outcome {
+    match conflict(api, manifest, only).await? {
+        Some((what, fix)) => Err(Failure::failed(format!("nothing was deployed: {what}")).fix(fix)),
+        None => Ok(()),
+    }
+}
+
+/// Warns of a plan that [`check`] would refuse.
+pub(super) async fn warn(api: &Api, manifest: &Manifest, only: Option<&ServiceName>) -> Outcome {
+    if let Some((what, fix)) = conflict(api, manifest, only).await? {
+        out::note(&format!("warning: `atoll deploy` would be refused: {what}; {fix}"));
+    }
+    Ok(())
+}
+
+/// Describes a database that could not read its data, and what to do.
+async fn conflict(
+    api: &Api,
+    manifest: &Manifest,
+    only: Option<&ServiceName>,
+) -> Outcome<Option<(String, String)>> {
     let app = manifest.app.as_str();
     for name in manifest.services.keys().filter(|name| only.is_none_or(|only| only == *name)) {
         let Some(engine) = manifest.services[name].labels.get(LABEL) else { continue };
@@ -39,11 +59,9 @@ pub(super) async fn check(api: &Api, manifest: &Manifest, only: Option<&ServiceN
         let is_healthy =
             |instance: &Value| instance["service"] == name.as_str() && instance["state"] == "healthy";
         if api.list(&format!("/v1/instances?app={}", encode(app))).await?.iter().any(is_healthy) {
-            let what = format!(
-                "nothing was deployed: {app}/{name} has data of PostgreSQL {present}, which {next} can't read"
-            );
-            return Err(Failure::failed(what).fix(fix));
+            let what = format!("{app}/{name} has data of PostgreSQL {present}, which {next} can't read");
+            return Ok(Some((what, fix)));
         }
     }
-    Ok(())
+    Ok(None)
 }

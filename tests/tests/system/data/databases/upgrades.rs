@@ -24,7 +24,9 @@ fn the_former_data_stays_until_it_is_confirmed() {
     assert!(upgrade("--yes", 2).stderr.contains("no later major version"));
     let file = shop.folder.join("atoll.toml");
     fs::write(&file, fs::read_to_string(&file).unwrap().replacen("\"17\"", "\"18\"", 1)).unwrap();
-    assert!(shop.run("deploy").expect_code(1).stderr.contains("atoll db upgrade shop/postgres"));
+    for (command, code) in [("plan", 0), ("deploy", 1)] {
+        assert!(shop.run(command).expect_code(code).stderr.contains("atoll db upgrade shop/postgres"));
+    }
 
     let failed = upgrade("--yes", 1).stderr;
     assert!(failed.contains("cannot be unlogged") && failed.contains("runs version 17"), "{failed}");
