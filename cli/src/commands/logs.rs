@@ -314,7 +314,10 @@ fn notice(name: &str, fields: &Value) -> Option<String> {
         ("gone", Some(who)) => Some(format!("{who} has ended")),
         ("dropped", Some(who)) => {
             let count = fields["count"].as_u64().unwrap_or(0);
-            Some(format!("{who}: {count} lines were overwritten before they could be read"))
+            Some(match count {
+                1 => format!("{who}: 1 line was overwritten before it could be read"),
+                _ => format!("{who}: {count} lines were overwritten before they could be read"),
+            })
         }
         ("error" | "unavailable", Some(who)) => {
             let host = fields["host"].as_str().unwrap_or("unknown");
