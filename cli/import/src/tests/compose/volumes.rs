@@ -116,6 +116,7 @@ fn a_volume_stays_when_the_local_folder_gets_files() {
         ..DeployedApp::default()
     };
     assert_eq!([counts(&[], &new), counts(&files, &new), counts(&files, &old)], [(1, 0), (0, 1), (1, 0)]);
+    assert!(has_note(&imported(text, &files, Some(&old)).1, 1, "its files here are not deployed"));
 }
 
 #[test]
