@@ -2,6 +2,7 @@
 
 use super::Instance;
 use super::container::OOM_FILE;
+use super::program::MICROVM_OUT_OF_MEMORY;
 use crate::check::Target;
 use crate::container::{self, Engine};
 use crate::process::first::FirstProcess;
@@ -12,10 +13,13 @@ use crate::streams::Isolation;
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the processes of a killed container may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// What `infra/vm/init` prints after a kill for lack of memory.
+const GUEST_OOM_MESSAGE: &str = "atoll: a process was killed, because the virtual machine had no more memory";
 
 /// A command without input, for a health check or the length of a queue.
 pub(super) enum ProbeCommand {
@@ -74,12 +78,7 @@ pub(super) trait RuntimeDriver: Sync {
         process: &Process,
         _exit: ExitInfo,
     ) -> BoxFuture<'a, Option<String>> {
-        instance
-            .context
-            .reporting
-            .ended_programs
-            .add(process.last_sample(instance.saved.cluster.to_string()));
-        instance.leave_network();
+        instance.release_process(process);
         Box::pin(async { None })
     }
 
@@ -102,6 +101,12 @@ impl Instance {
     /// The driver that has started its program.
     pub(super) fn driver(&self) -> &'static dyn RuntimeDriver {
         of(self.saved.runtime_class())
+    }
+
+    /// Accounts for a program that the host has started by itself, and frees its network.
+    fn release_process(&mut self, process: &Process) {
+        self.context.reporting.ended_programs.add(process.last_sample(self.saved.cluster.to_string()));
+        self.leave_network();
     }
 
     /// The class that its program gets at its next start.
@@ -152,6 +157,25 @@ impl RuntimeDriver for MicroVmDriver {
 
     fn stop_signal(&self, _instance: &Instance) -> Signal {
         Signal::TERM
+    }
+
+    fn finish<'a>(
+        &self,
+        instance: &'a mut Instance,
+        process: &Process,
+        exit: ExitInfo,
+    ) -> BoxFuture<'a, Option<String>> {
+        instance.release_process(process);
+        let (log, mark) = (Arc::clone(&instance.output.log), instance.output.mark);
+        let limit = instance.resources().memory_bytes;
+        Box::pin(async move {
+            // The guest's kernel kills unseen by the host's, so only its console tells.
+            let tail = tokio::task::spawn_blocking(move || log.tail_since(mark)).await.ok()?;
+            (exit.status != 0 && tail.contains(GUEST_OOM_MESSAGE)).then(|| match limit {
+                Some(limit) => container::over_memory("", limit),
+                None => MICROVM_OUT_OF_MEMORY.to_owned(),
+            })
+        })
     }
 }
 

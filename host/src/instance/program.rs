@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
 
-const MICROVM_OUT_OF_MEMORY: &str =
+pub(super) const MICROVM_OUT_OF_MEMORY: &str =
     "its microVM and QEMU needed more memory than they have: set `resources.memory`";
 
 /// The program of an instance.

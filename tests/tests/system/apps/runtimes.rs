@@ -203,7 +203,10 @@ const CASES: [Case; 22] = [
     }),
     ("limits", |runtime| {
         let output = runtime.atoll(&["run", "probe/client", "--", "./probe", "allocate"]);
-        assert!(output.code != 0 && format!("{output:?}").contains("memory"), "{output:?}");
+        assert!(
+            output.code != 0 && format!("{output:?}").contains("needed more than its limit"),
+            "{output:?}"
+        );
     }),
     ("exit causes", |runtime| {
         let _ends_too = runtime.atoll(&[
