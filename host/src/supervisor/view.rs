@@ -158,7 +158,7 @@ pub(crate) fn describe(exit: &Exit) -> String {
     } else if exit.signal != 0 {
         format!("ended by signal {}", exit.signal)
     } else if exit.status < 0 {
-        "ended while the host was away".to_owned()
+        "ended with an unknown status, because the node has restarted since its start".to_owned()
     } else {
         format!("exited with status {}", exit.status)
     }
