@@ -19,6 +19,7 @@ impl SourceFolder for Files<'_> {
     fn kind(&self, path: &str) -> PathKind {
         match self.0.iter().find(|(name, _)| folder::is_within(name, path)) {
             Some((name, _)) if *name == path => PathKind::File,
+            Some((name, _)) if name.ends_with("/.gitkeep") => PathKind::EmptyFolder,
             Some(_) => PathKind::Folder,
             None => PathKind::Missing,
         }

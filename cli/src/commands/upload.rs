@@ -180,7 +180,7 @@ async fn pack_containers(
         let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
         let packed = packed.map_err(|error| match wrong_key(manifest, service, "mount", &error) {
             failure if error.is_outward_link() => failure.fix(
-                "make the link relative, to a file that is mounted too; or copy the folder into the image with a Dockerfile",
+                "remove the link, or make it relative, to a file that is mounted too; or copy the folder into the image with a Dockerfile",
             ),
             failure => failure,
         })?;

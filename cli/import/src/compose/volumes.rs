@@ -204,9 +204,15 @@ fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, n
     let is_file =
         kind == PathKind::File || kind == PathKind::Missing && has_extension(source) && has_extension(path);
     let words = |path: &str| path.split(['/', '-', '_']).any(|word| DATA.contains(&word));
-    let is_setting = is_within(path, "/etc") || path.contains("initdb") || name(path) == "migrations";
+    let is_script = path.contains("initdb") || name(path) == "migrations";
+    let is_setting = is_within(path, "/etc") || is_script;
     let is_state = is_within(path, "/var/lib") || words(&name(source)) || words(path);
-    let is_data = kind != PathKind::Folder || !is_setting && is_state;
+    let is_data = match kind {
+        PathKind::Folder => !is_setting && is_state,
+        // As a volume, it would hide the scripts that are added later.
+        PathKind::EmptyFolder => !is_script,
+        PathKind::File | PathKind::Missing => true,
+    };
     if !is_read_only && is_file && [".db", ".sqlite", ".sqlite3"].iter().any(|end| source.ends_with(end)) {
         notes.todo(*line, key, "a single file can't be writable: mount its folder instead");
     } else if !is_read_only

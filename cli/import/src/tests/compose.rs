@@ -78,6 +78,8 @@ fn folders_of_code_are_uploaded_whatever_their_paths() {
         (web.container.mounts.len(), web.volumes[0].path_in_container()),
         (2, "/var/lib/pg".to_owned())
     );
+    let (manifest, _) = deployed(text, &[("lib/a.rb", ""), ("sql/.gitkeep", ""), ("pg/.gitkeep", "")]);
+    assert_eq!(service(&manifest, "web").container.mounts.len(), 2, "migrations may be added later");
 }
 
 #[test]

@@ -17,9 +17,14 @@ pub(super) enum MountError {
 }
 
 impl MountError {
-    /// Whether a link leads out of the mounted files.
+    /// Whether a link leads to anything but the mounted files.
     pub(super) const fn is_outward_link(&self) -> bool {
-        matches!(self, Self::Pack(PackError::List(ListError::Target { .. } | ListError::Leaves { .. })))
+        matches!(
+            self,
+            Self::Pack(PackError::List(
+                ListError::Target { .. } | ListError::Leaves { .. } | ListError::Dangling { .. }
+            ))
+        )
     }
 }
 
