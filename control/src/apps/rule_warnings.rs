@@ -24,6 +24,7 @@ pub(crate) fn of_deploy(
     warnings
         .extend(deployed.filter_map(|(name, spec)| super::quorum::separation_warning(org, app, name, spec)));
     warnings.extend(refused_calls(org, app));
+    warnings.extend(removed_allow_rules(change, org, app, only));
     let mut replaced = replaced_services(change, org, app);
     replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
     let is_replaced = |name: &ServiceName| replaced.iter().any(|one| one.service.cluster.service == *name);
@@ -68,6 +69,24 @@ pub(crate) fn of_deploy(
             .push(format!("`{service}` is deployed without {omitted}; to apply them, deploy the whole app"));
     }
     warnings
+}
+
+/// Warns of services that no longer have any `[[allow]]` rule.
+fn removed_allow_rules(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Vec<String> {
+    let mut present = super::quorum::targets(change, org, &app.app);
+    present.retain(|name, target| {
+        only.is_none_or(|only| only == name)
+            && !target.spec.allow.is_empty()
+            && app.services.get(name).is_some_and(|next| next.allow.is_empty())
+    });
+    Vec::from_iter(present.keys().map(|name| {
+        format!("{name} loses its `[[allow]]` rules, so every service of the app can call it, its present instances too")
+    }))
 }
 
 /// Warns of services that call a sibling whose `[[allow]]` rules leave them out. Without any rule, they could call it.

@@ -540,7 +540,7 @@ async fn the_rollback_of_a_service_does_not_serve_code_without_the_guards_that_i
     for (apps, service, expected) in [
         (vec![closed(), open("2")], "web", 409),
         (vec![open("1"), closed(), open("2")], "web", 409),
-        (vec![closed(), open("2")], "login", 202),
+        (vec![closed(), open("2")], "login", 409),
         (vec![closed(), open("1"), open("2")], "web", 202),
     ] {
         let (status, answer) = roll_back(&after(apps).await, json!({ "service": service })).await;
@@ -604,6 +604,14 @@ async fn a_rollback_names_the_ports_and_rules_that_it_removes() {
     end(&platform, &accept(&platform, with_port).await, true).await;
     let (_, answer) = roll_back(&platform, json!({ "service": "api" })).await;
     assert!(answer.to_string().contains("TCP port 20001 of the edges closes"), "{answer}");
+    assert_eq!(answer.to_string().matches("api loses its `[[allow]]` rules").count(), 1, "{answer}");
+}
+
+#[tokio::test]
+async fn a_deploy_warns_of_a_service_that_loses_its_rules() {
+    let mut closed = app("1", false);
+    closed["services"]["api"]["allow"] = json!([{ "from": ["web"] }]);
+    let answer = accept(&after([closed]).await, app("2", false)).await;
     assert!(answer.to_string().contains("api loses its `[[allow]]` rules"), "{answer}");
 }
 

@@ -82,10 +82,9 @@ fn changed_variables(change: &Change<'_>, revision: &Revision) -> Option<String>
 
 fn changed_allow_rules(change: &Change<'_>, revision: &Revision) -> Option<String> {
     let (name, present) = (&revision.cluster.service, replaced_by(change, revision)?.spec.allow);
-    (!present.is_empty() && present != revision.spec.allow).then(|| match revision.spec.allow.is_empty() {
-        true => format!("{name} loses its `[[allow]]` rules, so every service of the app can call it again"),
-        false => format!("{name} gets the `[[allow]]` rules of revision {} back", revision.number),
-    })
+    // The loss of all rules gets the same warning as in a deploy.
+    (!present.is_empty() && !revision.spec.allow.is_empty() && present != revision.spec.allow)
+        .then(|| format!("{name} gets the `[[allow]]` rules of revision {} back", revision.number))
 }
 
 fn kept_migration(revision: &Revision, newer: &[Revision]) -> Option<String> {
@@ -180,8 +179,12 @@ fn check_alone(
 /// [`rule_warnings::of_revision`] warns of it.
 fn unguarded(change: &Change<'_>, app: &CompiledApp, revision: &Revision) -> Option<String> {
     let Revision { cluster: ClusterName { org, service: name, .. }, spec, number, .. } = revision;
+    // Visitors reach a private service through its callers.
     let is_visited = spec.protocols().any(Protocol::is_http)
-        && !Side { spec, hosts: &app.hosts }.reachable_ports(name).is_empty();
+        && app
+            .services
+            .iter()
+            .any(|(name, spec)| !Side { spec, hosts: &app.hosts }.reachable_ports(name).is_empty());
     let stored =
         change.get::<App>(AppKey(org, &app.app)).filter(|_| is_visited && is_manifest_2(&app.services))?;
     let former = rule_warnings::former_hosts(change, &stored, revision);
