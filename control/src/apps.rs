@@ -31,6 +31,7 @@ pub(crate) mod history;
 pub(crate) mod host_names;
 mod interruptions;
 pub(crate) mod jobs;
+pub(crate) mod lost_volumes;
 pub(crate) mod node_support;
 pub(crate) mod nodes;
 pub(crate) mod org_lifecycle;

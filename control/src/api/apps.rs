@@ -296,6 +296,7 @@ pub(super) async fn deploy(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
     );
+    warnings.extend(lost_volumes_warning(&api, &caller.org, &compiled).filter(|_| options.service.is_none()));
     warnings.extend(node_support::warnings(&api.world(), &compiled));
     warnings.extend(api.store.read(|store| {
         crate::apps::capacity::check_deploy(store, &world, &caller.org, &compiled, options.service.as_ref())
@@ -429,6 +430,19 @@ fn check_transition(
         Some(why) => Err(Problem::conflict("needs-two-deploys", "This needs two deploys", why)),
         None => Ok(Vec::new()),
     }
+}
+
+fn lost_volumes_warning(api: &Api, org: &OrgName, app: &CompiledApp) -> Option<String> {
+    let is_replaced = |name: &ServiceName, present: &atoll_model::ServiceSpec| {
+        app.services.get(name).is_some_and(|next| !present.runs_like(next))
+    };
+    let world = api.world();
+    let why = api
+        .store
+        .read(|store| crate::apps::lost_volumes::obstacle(store, &world, (org, &app.app), is_replaced))?;
+    Some(format!(
+        "{why}. Unless that returns in time, this deploy is rolled back; `--service` deploys another one alone"
+    ))
 }
 
 /// Describes a cluster that the deploy would leave without a majority, and what to do.

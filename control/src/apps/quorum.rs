@@ -239,7 +239,7 @@ pub(crate) fn at_risk(store: &Change<'_>, world: &World, org: &OrgName, app: &Ap
 }
 
 /// The revisions that an app's services run, or are about to.
-pub(super) fn targets(store: &Change<'_>, org: &OrgName, app: &AppName) -> BTreeMap<ServiceName, Revision> {
+pub(crate) fn targets(store: &Change<'_>, org: &OrgName, app: &AppName) -> BTreeMap<ServiceName, Revision> {
     let services = store.list::<Service>(&format!("{org}/{app}/"));
     services.iter().filter_map(|one| Some((one.cluster.service.clone(), target_of(store, one)?))).collect()
 }

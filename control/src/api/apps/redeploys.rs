@@ -4,8 +4,8 @@ use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem, policy};
 use crate::apps::{
-    RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
-    volume_warnings,
+    RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, lost_volumes,
+    plan_rollback, quorum, volume_warnings,
 };
 use crate::state::store::Change;
 use atoll_api_types::deploys::AcceptedDeploy;
@@ -83,9 +83,18 @@ pub(in crate::api) async fn restart(
     let caller = request.caller.clone();
     let app = app_name(&app)?;
     let RestartRequest { service } = decode(&request.body)?;
-    let context = api.context();
+    let (context, world) = (api.context(), api.world());
     change(&api, request, move |change| {
-        let accepted = accept_restart(change, &context, &caller, &app, service.as_ref())?;
+        let obstacle = lost_volumes::obstacle(change, &world, (&caller.org, &app), |_, _| service.is_none());
+        // COMPAT(3a0bc0ae): `manifest = 1` only gets a warning.
+        if let Some(why) = &obstacle
+            && quorum::targets(change, &caller.org, &app).values().any(|target| target.spec.is_manifest_2())
+        {
+            let what = format!("{why}. Restart the others one by one, with `atoll restart {app}/SERVICE`");
+            return Err(Problem::conflict("volumes-unreachable", "Volumes are unreachable", what));
+        }
+        let mut accepted = accept_restart(change, &context, &caller, &app, service.as_ref())?;
+        accepted.warnings.extend(obstacle);
         let services: Vec<&str> = accepted.revisions.keys().map(ServiceName::as_str).collect();
         caller.asked.note(&services.join(", "));
         Ok((StatusCode::ACCEPTED, AcceptedDeploy::from(accepted)))
