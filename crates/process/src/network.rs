@@ -98,15 +98,29 @@ impl NetworkNamespace {
         identity: Option<Ipv4Addr>,
         loopback_ports: &[u16],
     ) -> io::Result<capture::CaptureSockets> {
-        // Its rules would cut this machine off.
-        let own = std::fs::metadata("/proc/self/ns/net")?;
-        if self.id == (own.dev(), own.ino()) {
-            return Err(io::Error::other("it is the host's own network"));
-        }
+        self.check_is_foreign()?;
         // Each connection takes two descriptors here, and the usual soft limit is 1024.
         let files = getrlimit(Resource::Nofile);
         let _fewer = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).is_err();
         capture::install(|kind| self.socket_of(kind), identity, loopback_ports)
+    }
+
+    /// Aborts the open TCP connections in this network, whose peers have vanished.
+    ///
+    /// # Errors
+    /// When the namespace can't be entered, or the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
+    pub fn abort_connections(&self) -> io::Result<()> {
+        self.check_is_foreign()?;
+        socket_diag::abort_connections(&self.socket_of(SocketKind::Diag)?)
+    }
+
+    /// Refuses the network of this process: a change there could cut this machine off.
+    fn check_is_foreign(&self) -> io::Result<()> {
+        let own = std::fs::metadata("/proc/self/ns/net")?;
+        match self.id == (own.dev(), own.ino()) {
+            true => Err(io::Error::other("it is the host's own network")),
+            false => Ok(()),
+        }
     }
 
     fn socket_of(&self, kind: SocketKind) -> io::Result<OwnedFd> {

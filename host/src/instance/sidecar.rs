@@ -79,6 +79,8 @@ impl SidecarHandle {
                     .unwrap_or_default(),
                 hostname_region: saved.hostname_region.as_ref().map(ToString::to_string).unwrap_or_default(),
                 is_job: saved.is_job,
+                is_microvm: context.runtime.sandboxes.class_of(&saved.spec)
+                    == crate::runtime_class::RuntimeClass::MicroVm,
                 has_service_address: saved.has_service_address,
                 cluster_peers: match &saved.spec.rejoin_peers[..] {
                     [] => saved.spec.cluster_peers.iter().map(ToString::to_string).collect(),

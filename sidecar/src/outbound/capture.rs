@@ -46,6 +46,8 @@ pub(super) struct Capture {
     /// Why its network could not be set up.
     error: Option<String>,
     tasks: Vec<AbortHandle>,
+    /// The network, if its program runs in a microVM.
+    guest_network: Option<NetworkNamespace>,
 }
 
 /// What the tasks of one network share.
@@ -74,7 +76,7 @@ enum OriginalDestination {
 
 impl Capture {
     pub(super) fn new(caller: Rc<Caller>, limits: Rc<ServerLimits>) -> Self {
-        Self { caller, limits, pid: 0, error: None, tasks: Vec::new() }
+        Self { caller, limits, pid: 0, error: None, tasks: Vec::new(), guest_network: None }
     }
 
     /// Applies the host's state. Each start of the program has a new network.
@@ -84,6 +86,10 @@ impl Capture {
             return;
         }
         self.tasks.drain(..).for_each(|task| task.abort());
+        // A guest that is gone sends no FIN, so its callers and the services that it has called would wait forever.
+        if let Some(Err(cause)) = self.guest_network.take().map(|network| network.abort_connections()) {
+            error!(pid = self.pid, %cause, "the connections of a microVM that has ended stay open");
+        }
         (self.pid, self.error) = (first.pid, None);
         if first.pid == 0 {
             return;
@@ -95,6 +101,9 @@ impl Capture {
         let loopback_ports =
             Vec::from_iter(network.loopback_ports.iter().filter_map(|port| u16::try_from(*port).ok()));
         let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
+        // Without an identity, QEMU itself has the sockets.
+        self.guest_network =
+            namespace.as_ref().ok().filter(|_| network.is_microvm && identity.is_some()).cloned();
         if let Err(cause) = namespace
             .and_then(|namespace| self.start(namespace, own_name, identity, addresses, &loopback_ports))
         {

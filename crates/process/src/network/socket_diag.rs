@@ -1,12 +1,13 @@
 //! Asks the kernel's `sock_diag` for the sockets that listen at a port. Unlike `/proc`, it shows their options, and
-//! leaves out the sockets of connections and flows, which can be thousands.
+//! leaves out the sockets of connections and flows, which can be thousands. It can also abort connections.
 
-use super::netlink::{IPV4, IPV6, attributes, dump};
+use super::netlink::{ACKED, IPV4, IPV6, attributes, dump, message, request};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
 const INET_DIAG_SKV6ONLY: u16 = 11;
 /// The sizes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID_BYTES: usize = 48;
@@ -14,6 +15,10 @@ const REPLY_BYTES: usize = 72;
 /// The offsets of `idiag_src` and `idiag_if` in `inet_diag_msg`.
 const ADDRESS_OFFSET: usize = 8;
 const DEVICE_OFFSET: usize = 40;
+/// The offset of its `inet_diag_sockid`.
+const ID_OFFSET: usize = 4;
+/// The TCP states that wait for the peer's data or FIN: `ESTABLISHED`, `SYN_SENT`, `FIN_WAIT1` and `FIN_WAIT2`.
+const OPEN_STATES: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5;
 /// The index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
@@ -72,6 +77,23 @@ pub(super) fn listeners(socket: &OwnedFd, transport: Transport, port: u16) -> io
         dump(socket, SOCK_DIAG_BY_FAMILY, &request, |body| listeners.extend(Listener::parse(body)))?;
     }
     Ok(listeners)
+}
+
+/// Aborts each TCP connection over IPv4 whose peer has not closed it. Fails without `CONFIG_INET_DIAG_DESTROY`.
+pub(super) fn abort_connections(socket: &OwnedFd) -> io::Result<()> {
+    let header = [[IPV4, TCP.number, 0, 0], OPEN_STATES.to_ne_bytes()].concat();
+    let mut requests = Vec::new();
+    dump(socket, SOCK_DIAG_BY_FAMILY, &[&header[..], &[0; ID_BYTES]].concat(), |body| {
+        requests.extend(body.get(ID_OFFSET..ID_OFFSET + ID_BYTES).map(|id| [&header[..], id].concat()));
+    })?;
+    for body in requests {
+        match request(socket, &message(SOCK_DESTROY, ACKED, &body), 1) {
+            // It has been closed meanwhile.
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -143,6 +143,9 @@ pub struct IsolatedNetwork {
     /// As in `Placement`.
     #[prost(string, tag = "9")]
     pub hostname_region: ::prost::alloc::string::String,
+    /// The program's sockets are in a microVM, which can end without closing them.
+    #[prost(bool, tag = "10")]
+    pub is_microvm: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
