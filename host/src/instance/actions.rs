@@ -39,10 +39,12 @@ impl Instance {
             }
             Action::Kill(who) => {
                 if who == ProcessKind::Program {
-                    (self.program.stop_until, self.program.is_killed) = (None, true);
+                    self.program.stop_until = None;
+                    self.driver().kill(self);
+                    self.program.is_killed = true;
+                } else {
+                    self.send_kill(who);
                 }
-                self.context.reporting.metrics.kills.inc();
-                self.signal(who, Signal::KILL);
             }
             Action::TellSidecar => self.tell_sidecar(),
             Action::Report => self.report().await,
@@ -67,6 +69,11 @@ impl Instance {
 
     pub(super) fn program_stop_signal(&self) -> Signal {
         self.saved.spec.stop_signal.as_deref().and_then(parse_signal).unwrap_or(Signal::TERM)
+    }
+
+    pub(super) fn send_kill(&self, who: ProcessKind) {
+        self.context.reporting.metrics.kills.inc();
+        self.signal(who, Signal::KILL);
     }
 
     fn signal(&self, who: ProcessKind, signal: Signal) {

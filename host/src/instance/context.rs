@@ -78,6 +78,9 @@ impl HostContext {
     }
 
     async fn kill(&self, instance: &InstanceRecord) {
+        if let (RuntimeClass::MicroVm, Some(runner)) = (instance.runtime_class(), &instance.program) {
+            return crate::sandbox::vm::kill(runner).await;
+        }
         if let Some(process) =
             instance.root_process().and_then(|saved| Process::adopt(saved.pid, saved.start_time))
         {

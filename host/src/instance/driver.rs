@@ -6,10 +6,12 @@ use super::program::MICROVM_OUT_OF_MEMORY;
 use crate::check::Target;
 use crate::container::{self, Engine};
 use crate::process::first::FirstProcess;
-use crate::process::{ExitInfo, Process};
+use crate::process::{ExitInfo, Process, SavedProcess};
 use crate::runtime_class::RuntimeClass;
+use crate::sandbox::vm;
 use crate::state::InstanceRecord;
 use crate::streams::Isolation;
+use crate::supervisor::{Event, ProcessKind};
 use futures_util::future::BoxFuture;
 use rustix::process::Signal;
 use std::process::Command;
@@ -68,6 +70,11 @@ pub(super) trait RuntimeDriver: Sync {
     /// The signal for the started process. A shim or an agent translates it into the service's own.
     fn stop_signal(&self, instance: &Instance) -> Signal {
         instance.program_stop_signal()
+    }
+
+    /// Kills a program that has not stopped in time. The supervisor repeats this until it has ended.
+    fn kill(&self, instance: &mut Instance) {
+        instance.send_kill(ProcessKind::Program);
     }
 
     /// Accounts for a process that has ended, and frees what the runtime had for it. Returns the runtime's own report
@@ -157,6 +164,17 @@ impl RuntimeDriver for MicroVmDriver {
 
     fn stop_signal(&self, _instance: &Instance) -> Signal {
         Signal::TERM
+    }
+
+    fn kill(&self, instance: &mut Instance) {
+        let process = instance.program.process.as_ref().filter(|_| !instance.program.is_killed);
+        let Some(process) = process else { return };
+        let runner = SavedProcess { pid: process.pid(), start_time: process.start_time() };
+        instance.context.reporting.metrics.kills.inc();
+        instance.tasks.spawn(async move {
+            vm::kill(&runner).await;
+            Event::Tick
+        });
     }
 
     fn finish<'a>(

@@ -14,9 +14,11 @@ mod udp_mirror;
 
 use crate::cgroups::Hierarchy;
 use crate::ports::AGENT_PORT;
+use crate::process::{Process, SavedProcess};
 use atoll_model::Resources;
 use atoll_process::files::private_dir;
 use image::GuestImage;
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -45,6 +47,10 @@ const MONITOR: &str = "monitor";
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The exit status if the machine ended without its program's.
 const NO_STATUS: u8 = 125;
+/// Asks [`run`] to kill the guest's processes. The others in its process group ignore this signal by default.
+const KILL_REQUEST: Signal = Signal::URG;
+/// How long a guest may take to write its cache out after that.
+const KILL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A machine for one program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +116,16 @@ pub(super) fn run(
         (None, Some(signal)) => exit_code(-1, signal),
         (None, None) => NO_STATUS,
     })
+}
+
+/// Kills the program of a machine that `runner` runs. That happens in the guest if it responds: killing QEMU would also
+/// lose what the program has written and not synced, which other runtimes keep.
+pub(crate) async fn kill(runner: &SavedProcess) {
+    let Some(runner) = Process::adopt(runner.pid, runner.start_time) else { return };
+    runner.signal(KILL_REQUEST);
+    if tokio::time::timeout(KILL_TIMEOUT, runner.leader_ended()).await.is_err() {
+        runner.signal(Signal::KILL);
+    }
 }
 
 /// The exit status that a shell would report.
@@ -182,6 +198,7 @@ async fn run_in(
     here: &Path,
 ) -> io::Result<std::process::ExitStatus> {
     let mut stop = signal(SignalKind::terminate())?;
+    let mut kill = signal(SignalKind::from_raw(KILL_REQUEST.as_raw()))?;
     let mut qemu = Command::new(QEMU);
     // Of its own group: what is meant for the program must not end the machine.
     qemu.args(arguments(machine, agent, here)).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
@@ -193,6 +210,7 @@ async fn run_in(
         tokio::select! {
             ended = qemu.wait() => return ended,
             _ = stop.recv() => fs::write(here.join("stop"), "")?,
+            _ = kill.recv() => fs::write(here.join("kill"), "")?,
             done = &mut forwarded, if !is_forwarded => {
                 done?;
                 is_forwarded = true;

@@ -192,6 +192,65 @@ fn the_program_its_commands_and_backups_see_one_volume() {
     assert_eq!(append(), "app\nexec\napp\nhook\napp\n");
 }
 
+const STUBBORN: &str = r#"manifest = 2
+app = "store"
+regions.cdg.min = 1
+service.client = { run = ["sleep", "1000"], port = false, stop_timeout = "1s" }
+
+[service.db]
+run = ["sh", "start"]
+files = ["start"]
+microvm = true
+port = false
+drain = "1s"
+stop_timeout = "1s"
+volume = [{ name = "data" }]
+"#;
+/// Writes without a sync until it is killed. Its successor reports the last line, and listens.
+const WRITER: &str = r#"cd $VOLUME_DATA
+[ -e log ] && echo "found $(tail -n 1 log)" && { sleep 1000 | busybox nc -l -p 7000; exit; }
+trap '' TERM; exec 3>log
+while sleep 0.05; do n=$((n + 1)); echo $n >&3; echo "wrote $n"; done"#;
+const WAITER: &str = "import socket, time
+for _ in range(100):
+    try: server = socket.create_connection(('db', 7000)); break
+    except OSError: time.sleep(0.5)
+server.send(b'connected\\n'); server.settimeout(60)
+try: print(server.recv(1))
+except ConnectionResetError: print('reset')";
+
+#[test]
+fn a_kill_loses_no_write_and_leaves_no_caller_waiting() {
+    require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    enable(&platform, "on");
+    let (folder, atoll) = (platform.manifest("store", STUBBORN), platform.atoll());
+    fs::write(folder.join("start"), WRITER).unwrap();
+    platform.deploy(&folder);
+    let last = |word: &str, options: &[&str]| {
+        wait_for(word, Duration::from_secs(180), || {
+            let logs = atoll.run(&[&["logs", "store/db"], options].concat()).stdout;
+            logs.lines().rev().find_map(|line| Some(line.split_once(word)?.1.trim().to_owned()))
+        })
+    };
+    last("wrote 20", &[]);
+    let _restart = atoll.run(&["restart", "store/db"]).expect_code(0);
+    let [found, written] =
+        [last("found", &[]), last("wrote", &["--previous"])].map(|n| n.parse::<u32>().unwrap());
+    assert!(found >= written, "{found} of {written}");
+
+    let waiter = std::thread::scope(|scope| {
+        let waiter = scope.spawn(|| atoll.run(&["exec", "store/client", "--", "python3", "-c", WAITER]));
+        last("connected", &[]);
+        let instances = platform.instances("store");
+        let runner = &instances.iter().find(|one| one["service"] == "db").unwrap()["pid"];
+        let qemu = fs::read_to_string(format!("/proc/{runner}/task/{runner}/children")).unwrap();
+        atoll_testkit::processes::signal(qemu.trim().parse().unwrap(), Signal::KILL);
+        waiter.join().unwrap()
+    });
+    assert_eq!(waiter.expect_code(0).stdout, "reset\n");
+}
+
 #[test]
 fn an_operator_requires_them_for_an_organization() {
     require!("basics", "root", "qemu", "kernel", "busybox", "ip", "tun");
