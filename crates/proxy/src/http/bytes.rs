@@ -141,29 +141,42 @@ impl HttpBody for FromSocket {
 
 /// Writes a body to a socket. The body's end closes that direction, and its error resets the connection. Returns false
 /// when the body did not reach its end.
-pub async fn into_socket(mut body: Body, write: impl Into<WriteEnd>, activity: &Activity) -> bool {
-    let mut write = write.into();
+pub async fn into_socket(body: Body, write: impl Into<WriteEnd>, activity: &Activity) -> bool {
+    write_body(body, write.into(), activity).await.unwrap_or(false)
+}
+
+/// Carries both directions between two sockets, each from a body to the other's half. A reset takes effect only when
+/// both halves of a socket are dropped, so the error of one body ends the other direction too.
+pub async fn between_sockets(up: (Body, OwnedWriteHalf), down: (Body, OwnedWriteHalf), activity: &Activity) {
+    let _reset = tokio::try_join!(
+        write_body(up.0, up.1.into(), activity),
+        write_body(down.0, down.1.into(), activity)
+    );
+}
+
+/// Returns whether the socket has taken the whole body.
+async fn write_body(mut body: Body, mut write: WriteEnd, activity: &Activity) -> Result<bool, BodyError> {
     loop {
         match body.frame().await {
             None => {
                 // Fails when the peer has gone after the last byte.
                 let _gone = write.end().await;
-                return true;
+                return Ok(true);
             }
             Some(Ok(frame)) => {
                 let Ok(data) = frame.into_data() else { continue };
                 if write.write(&data).await.is_err() {
-                    return false;
+                    return Ok(false);
                 }
                 activity.note();
             }
-            Some(Err(_broken)) => {
+            Some(Err(error)) => {
                 match write {
                     WriteEnd::Plain(write) => reset(write),
                     // Its end lacks the alert that TLS ends with.
                     WriteEnd::Tls(write) => drop(write),
                 }
-                return false;
+                return Err(error);
             }
         }
     }
@@ -226,7 +239,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reset_is_unshareable_on() {
+    async fn a_reset_reaches_a_silent_peer_in_either_direction() {
+        for is_from_client in [true, false] {
+            let ((client, near), (server, far)) = (pair().await, pair().await);
+            let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+            let activity = Activity::begin();
+            let body = |read, side| from_socket(read, side, &activity, Duration::from_secs(3600));
+            let (up, down) = (body(near_read, Side::Client), body(far_read, Side::Upstream));
+            let (sender, mut receiver) = if is_from_client { (client, server) } else { (server, client) };
+            abort(&sender);
+            drop(sender);
+            let relay = between_sockets((up, far_write), (down, near_write), &activity);
+            tokio::time::timeout(Duration::from_secs(60), relay).await.unwrap();
+            assert_eq!(receiver.read(&mut [0]).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reset_is_passed_on() {
         let (client, near) = pair().await;
         let (mut server, far) = pair().await;
         let activity = Activity::begin();

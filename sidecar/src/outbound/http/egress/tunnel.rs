@@ -5,7 +5,7 @@ use super::inspect::Inspection;
 use crate::outbound::http::Caller;
 use atoll_model::{Hop, Reason};
 use atoll_proxy::http::answer::LocalReply;
-use atoll_proxy::http::bytes::{from_socket, into_socket};
+use atoll_proxy::http::bytes::{between_sockets, from_socket, into_socket};
 use atoll_proxy::http::headers::{self, set};
 use atoll_proxy::http::limits::STREAM_SILENCE_MAX;
 use atoll_proxy::http::server::ServerLimits;
@@ -114,13 +114,14 @@ pub(crate) struct EgressConnection {
 impl EgressConnection {
     /// Carries both directions to their end. `write` leads to the instance.
     pub(crate) async fn carry(self, write: OwnedWriteHalf, activity: &Activity) {
-        let upload = async {
-            if let Some((up, far)) = self.up {
-                into_socket(up, far, activity).await;
+        let transfer = async {
+            match self.up {
+                Some(up) => between_sockets(up, (self.down, write), activity).await,
+                None => drop(into_socket(self.down, write, activity).await),
             }
         };
         tokio::select! {
-            _ = async { tokio::join!(upload, into_socket(self.down, write, activity)) } => {}
+            () = transfer => {}
             () = activity.silent(STREAM_SILENCE_MAX) => debug!("a stream of bytes was silent for too long"),
         }
     }
