@@ -7,6 +7,7 @@ use crate::disk::DiskSpace;
 use crate::expand::expand;
 use crate::process::ExitInfo;
 use crate::procfs::is_alive;
+use crate::sandbox::vm::{DROP_CACHES, GUEST_BUSYBOX};
 use crate::streams::command::RunningCommand;
 use crate::streams::{ExecTarget, Streams};
 use crate::volumes::Volumes;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
+const DROP_CACHES_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// After SIGTERM, a command is killed once it has taken this much time or space.
 const GRACE: Duration = Duration::from_secs(5);
@@ -31,6 +33,20 @@ const PAUSE_DELAY: Duration = Duration::from_millis(200);
 const LEFTOVERS_ADVICE: &str = "Delete what the command has left in the volume, or the service may run out of room; \
                                 the host does that for a dump in $ATOLL_DUMP_DIR";
 
+/// Makes a microVM see the new dump folder, and not the files of the previous one.
+async fn drop_guest_caches(streams: &Streams, instance: &ExecTarget) -> Result<(), String> {
+    let words = [GUEST_BUSYBOX, "sh", "-c", DROP_CACHES].map(str::to_owned).into();
+    match timeout(DROP_CACHES_TIMEOUT, streams.spawn(instance.surroundings.clone(), words).await?.wait())
+        .await
+    {
+        Ok((exit, _)) if exit.status == 0 => Ok(()),
+        _ => {
+            Err("it was not started, because its virtual machine does not respond: see `atoll logs`"
+                .to_owned())
+        }
+    }
+}
+
 /// Runs the command beside the instance that has the volumes. The error is for the app's developer.
 pub(crate) async fn run(
     streams: &Streams,
@@ -39,6 +55,9 @@ pub(crate) async fn run(
     words: &[String],
 ) -> Result<Option<DumpFolder>, String> {
     let dump = blocking(|| DumpFolder::create(&mut instance, words))?;
+    if dump.is_some() && instance.surroundings.enclosure.has_vm() {
+        drop_guest_caches(streams, &instance).await?;
+    }
     let image = volumes.image_of(set);
     let image_bytes = blocking(|| image.size_bytes());
     let kill_limits = blocking(|| size::unenforced(instance.volume_limits, image_bytes));

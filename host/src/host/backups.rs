@@ -161,7 +161,7 @@ impl HostView {
         }
     }
 
-    /// Has a microVM write its memory-mapped files, which the host does not see until then.
+    /// Has a microVM write out its cache, which the host does not see until then.
     async fn flush_guest(&self, instance: &str) -> Result<(), String> {
         let context = self.running(instance).ok().map(|target| target.surroundings);
         let Some(context) = context.filter(|context| context.enclosure.has_vm()) else { return Ok(()) };

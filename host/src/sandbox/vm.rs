@@ -38,6 +38,10 @@ use transport::{AgentConfig, AgentEndpoint};
 pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// A static program that every guest has, whatever its root is.
 pub(crate) const GUEST_BUSYBOX: &str = "/dev/busybox";
+/// A script that has a guest forget the files that it has looked up, since the host has changed some. The guests of
+/// earlier versions lack the folder, and cache no names of volumes.
+pub(crate) const DROP_CACHES: &str = "cd /dev/requests || exit 0
+: >drop-caches; while [ -e drop-caches ]; do /dev/busybox sleep 0.1; done";
 /// The host's loopback, as the machine reaches it.
 const HOST: &str = "10.0.2.2";
 const LOOPBACK: &str = "127.0.0.1";
@@ -296,7 +300,7 @@ fn arguments(machine: &Machine, agent: &AgentEndpoint, here: &Path) -> Vec<Strin
     let clock = (machine.accelerator == "tcg").then(|| ("-icount", "shift=auto".to_owned()));
     let own = own.into_iter().chain(clock).flat_map(|(name, value)| [name.to_owned(), value]);
     let shares =
-        [share("root", export::ROOT.as_ref()), share("uncached", export::ROOT.as_ref()), share("here", here)];
+        [share("root", export::ROOT.as_ref()), share("volumes", export::ROOT.as_ref()), share("here", here)];
     flags.into_iter().chain(own).chain(shares.into_iter().flatten()).collect()
 }
 

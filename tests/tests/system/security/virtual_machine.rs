@@ -144,7 +144,7 @@ public = true
 stop_signal = "SIGINT"
 volume = [{ name = "data" }]
 check = [{ kind = "exec", run = ["test", "-e", "/dev/shm/in-guest"], timeout = "30s", grace = "5m" }, { kind = "tcp", grace = "5m" }]
-backup.before = ["sh", "-c", "cat /dev/shm/in-guest >>$VOLUME_DATA/log"]
+backup.before = ["sh", "-c", "cat /dev/shm/in-guest >>$ATOLL_DUMP_DIR/dump && cat $ATOLL_DUMP_DIR/dump >>$VOLUME_DATA/log"]
 "#;
 const START: &str = "trap 'echo stopped >>$VOLUME_DATA/log; exit' INT; echo hook >/dev/shm/in-guest
 busybox httpd -f -p 127.0.0.1:$PORT";
@@ -157,6 +157,8 @@ page[0] = ord("1")
 os.pwrite(file, b"2", 1)
 os.fsync(file)
 page.flush()'; cat page"#;
+const WRITE_BESIDE_STAT: &str = "cd $VOLUME_DATA; : >rows; while [ ! -e done ]; do test -s rows; done &
+for n in $(seq 500); do echo $n; done >>rows; : >done; wait; seq 500 | cmp - rows";
 
 #[test]
 fn the_program_its_commands_and_backups_see_one_volume() {
@@ -179,15 +181,17 @@ fn the_program_its_commands_and_backups_see_one_volume() {
     );
     assert_eq!(append(), "app\nexec\napp\n");
     assert_eq!(exec(WRITE_BESIDE_MMAP).expect_code(0).stdout, "12");
+    let _whole = exec(WRITE_BESIDE_STAT).expect_code(0);
     let _backup = atoll.run(&["backups", "create", "journal/web"]).expect_code(0);
     let backup = platform.api("/v1/backups?app=journal")[0]["id"].as_str().unwrap().to_owned();
+    let _with_new_dump = atoll.run(&["backups", "create", "journal/web"]).expect_code(0);
 
     platform.restart("cdg1-host", Signal::KILL);
     wait_for("the next host finds the agent", Duration::from_secs(60), || {
         (exec("cat /dev/shm/in-guest").stdout == "hook\n").then_some(())
     });
     let _restart = atoll.run(&["restart", "journal"]).expect_code(0);
-    assert_eq!(append(), "app\nexec\napp\nhook\nstopped\napp\n");
+    assert_eq!(append(), "app\nexec\napp\nhook\nhook\nstopped\napp\n");
     let _restore = atoll.run(&["backups", "restore", &backup]).expect_code(0);
     assert_eq!(append(), "app\nexec\napp\nhook\napp\n");
 }
