@@ -38,8 +38,8 @@ pub(crate) enum OverQuota {
     )]
     Backups { org: String, most: u64, used: u64 },
     #[error(
-        "the organization must use microVMs, which need `network_identity`, and `{service}` lacks that: `atoll convert` \
-         changes the file to `manifest = 2`"
+        "the organization must use microVMs, which need `network_identity`, and `{service}` lacks that: remove \
+         `network_identity = false`, or run `atoll convert` for `manifest = 2`"
     )]
     NoNetworkIdentity { service: String },
     #[error(
