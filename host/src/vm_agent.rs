@@ -12,7 +12,8 @@ use atoll_streams::{Channel, CommandExit, Frame};
 use atoll_wire::node::{RunCommand, Terminal};
 use rustix::process::{Gid, Pid, Signal, Uid, chdir, chroot, kill_process};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
-use std::io;
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
@@ -28,6 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The host ends the machine at the service's `stop_timeout`, which is shorter.
 const STOP_TIMEOUT: Duration = Duration::from_secs(86_400);
+const WRITEBACK_INTERVAL: Duration = Duration::from_secs(5);
 /// The status of a command that can't be started, as in a shell.
 const NOT_STARTED: i32 = 127;
 
@@ -39,7 +41,21 @@ pub fn run(file: &Path) -> io::Result<u8> {
     let config: AgentConfig = serde_json::from_slice(&std::fs::read(file)?)?;
     std::fs::remove_file(file)?;
     config.image_user.iter().try_for_each(enter_image)?;
+    // All volumes are in one file system.
+    if let Some(volume) = config.volumes.iter().find_map(|path| File::open(path).ok()) {
+        std::thread::Builder::new().spawn(move || write_back(&volume))?;
+    }
     block_on(supervise(Arc::new(config)))
+}
+
+/// Keeps writing the volumes' cache out, and reports errors in the program's output: 9p gives those only to `fsync`.
+fn write_back(volume: &File) {
+    loop {
+        std::thread::sleep(WRITEBACK_INTERVAL);
+        if let Err(cause) = rustix::fs::syncfs(volume) {
+            let _no_reader = writeln!(io::stderr(), "atoll: writes to a volume were lost: {cause}");
+        }
+    }
 }
 
 /// Makes the image the root of this process, which has loaded its libraries and still has a single thread.
@@ -154,6 +170,7 @@ mod tests {
             image_user: None,
             stop_signal: 0,
             calls: Vec::new(),
+            volumes: Vec::new(),
         };
         tokio::spawn(accept(listener, Arc::new(config)));
         for (token, expected) in [(1, None), (u128::MAX, Some(7))] {

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ pub(crate) struct Machine {
 /// What QEMU needs beside the machine's memory.
 const OVERHEAD_BYTES: u64 = 256 << 20;
 /// The agent's threads count as the program's processes.
-const AGENT_THREADS: u32 = 4;
+const AGENT_THREADS: u32 = 5;
 
 impl Machine {
     /// The limits around the machine. Those of the program's processes apply in it.
@@ -115,6 +115,12 @@ pub(super) fn run(
     let status = fs::read_to_string(here.join("status")).ok().and_then(|text| text.trim().parse().ok());
     let _removed = fs::remove_dir_all(&here).is_ok();
     let ended = ended?;
+    if status.is_none() {
+        let _no_reader = writeln!(
+            io::stderr(),
+            "atoll: the virtual machine has failed (QEMU: {ended}); writes that were not synced may be lost"
+        );
+    }
     Ok(match (status, ended.signal()) {
         (Some(status), _) => status,
         (None, Some(signal)) => exit_code(-1, signal),
@@ -157,6 +163,8 @@ fn prepare(
     let inside = |text: &OsString| from_inside(&text.to_string_lossy(), translated_calls);
     let image = machine.image.as_ref();
     let environment = atoll_process::deferred_env::next_environment();
+    let volumes = machine.volumes.iter().map(|volume| volume.display().to_string());
+    let volumes = Vec::from_iter(volumes.chain(image.into_iter().flat_map(|image| image.volumes.clone())));
     let config = AgentConfig {
         token: agent.token,
         command: command.iter().map(inside).collect(),
@@ -168,9 +176,8 @@ fn prepare(
         image_user: image.map(|image| image.user.clone()),
         stop_signal: machine.stop_signal,
         calls: translated_calls.to_vec(),
+        volumes: volumes.clone(),
     };
-    let volumes = machine.volumes.iter().map(|volume| volume.display().to_string());
-    let volumes = volumes.chain(image.into_iter().flat_map(|image| image.volumes.clone()));
     let processes = machine.processes.map(|most| most.saturating_add(AGENT_THREADS).to_string());
     let files = [
         // The agent takes an image's user once it has entered the image.
@@ -187,7 +194,7 @@ fn prepare(
         ("ports", Vec::from_iter(machine.ports().map(|port| format!("{port:04X}"))).join("|")),
         ("network", machine.address.map(|ip| tap::guest_commands(ip, &machine.calls)).unwrap_or_default()),
         ("hostname", fs::read_to_string("/proc/sys/kernel/hostname")?),
-        ("volumes", volumes.map(|path| path + "\n").collect()),
+        ("volumes", volumes.into_iter().map(|path| path + "\n").collect()),
         ("agent", machine.agent_program.display().to_string()),
         ("config", here.join("agent.json").display().to_string()),
         ("agent.json", serde_json::to_string(&config)?),

@@ -54,6 +54,9 @@ pub(crate) struct AgentConfig {
     pub stop_signal: i32,
     /// The host's loopback ports that the program calls.
     pub calls: Vec<u16>,
+    /// The paths of its volumes, as the program sees them.
+    #[serde(default)]
+    pub volumes: Vec<String>,
 }
 
 /// A command for the agent. It gets the program's environment and folder.
