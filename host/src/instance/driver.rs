@@ -2,7 +2,6 @@
 
 use super::Instance;
 use super::container::OOM_FILE;
-use super::program::MICROVM_OUT_OF_MEMORY;
 use crate::check::Target;
 use crate::container::{self, Engine};
 use crate::process::first::FirstProcess;
@@ -20,6 +19,8 @@ use std::time::Duration;
 
 /// How long the processes of a killed container may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const MICROVM_OUT_OF_MEMORY: &str =
+    "its microVM and QEMU needed more memory than they have: set `resources.memory`";
 /// What `infra/vm/init` prints after a kill for lack of memory.
 const GUEST_OOM_MESSAGE: &str = "atoll: a process was killed, because the virtual machine had no more memory";
 

@@ -29,9 +29,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
 
-pub(super) const MICROVM_OUT_OF_MEMORY: &str =
-    "its microVM and QEMU needed more memory than they have: set `resources.memory`";
-
 /// The program of an instance.
 pub(super) struct ProgramState {
     pub(super) process: Option<Process>,
@@ -231,7 +228,7 @@ impl Instance {
                 oom_kill = match (cause, exceeded) {
                     (_, Some(limit)) => over_memory("", limit),
                     // Only a microVM has a limit that its manifest does not name.
-                    (OomCause::OwnLimit, None) => MICROVM_OUT_OF_MEMORY.to_owned(),
+                    (OomCause::OwnLimit, None) => driver::MICROVM_OUT_OF_MEMORY.to_owned(),
                     (OomCause::Host, None) => HOST_OUT_OF_MEMORY.to_owned(),
                 };
                 tail.push_str(&format!("it was killed: {oom_kill}"));
