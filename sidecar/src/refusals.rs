@@ -15,7 +15,7 @@ const LINES_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct RefusalLog {
-    /// What is refused, as the lines begin.
+    /// The prefix of its lines: `egress` or `call`.
     subject: &'static str,
     /// Empty: the instance is not isolated.
     output_file: RefCell<String>,

@@ -21,7 +21,7 @@ use std::time::Duration;
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const MICROVM_OUT_OF_MEMORY: &str =
     "its microVM and QEMU needed more memory than they have: set `resources.memory`";
-/// What `infra/vm/init` prints after a kill for lack of memory.
+/// The console message of `infra/vm/init` after an OOM kill.
 const GUEST_OOM_MESSAGE: &str = "atoll: a process was killed, because the virtual machine had no more memory";
 
 /// A command without input, for a health check or the length of a queue.

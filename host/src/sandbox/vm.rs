@@ -39,7 +39,7 @@ pub(super) const QEMU: &str = "qemu-system-x86_64";
 /// A static program that every guest has, whatever its root is.
 pub(crate) const GUEST_BUSYBOX: &str = "/dev/busybox";
 /// A script that has a guest forget the files that it has looked up, since the host has changed some. The guests of
-/// earlier versions lack the folder, and cache no names of volumes.
+/// earlier versions lack the folder for such requests.
 pub(crate) const DROP_CACHES: &str = "cd /dev/requests || exit 0
 : >drop-caches; while [ -e drop-caches ]; do /dev/busybox sleep 0.1; done";
 /// The host's loopback, as the machine reaches it.
